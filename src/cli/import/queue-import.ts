@@ -183,6 +183,7 @@ export class QueueImport {
     const link = { http: context.http, queue: queueNameOf(source.name, source.prefix) };
     const isDryRun = session instanceof DryRunSession;
     const settings = isDryRun && !session.isDeclared ? queueDeclaration : await readSettings(link);
+    if (!settings.keysAreExternalIds) throw unmatchedKeys(link.queue);
     const opened = new QueueImport(context, source, session, ledger, status, settings);
     while (!(await opened.importSettings(status.meta))) await ledger.reload();
     if (changesSettings(context.workerOptions)) {
@@ -398,5 +399,12 @@ function unfinishedMove({ base }: RedisQueue): CliError {
 
 function foreignBatch({ base }: RedisQueue): CliError {
   const text = `${base.slice(0, -1)}: a move to another cluster or tenant has not finished; finish it there, or if that is gone, run HSET ${base}quorumq:batch target "" in Redis`;
+  return new CliError(cliExitCodes.conflict, "conflict", text);
+}
+
+function unmatchedKeys(queue: string): CliError {
+  const harm = "so a job could run again when a producer enqueues its id as an idempotency key";
+  const remedy = `while it has no tasks, run: quorumq queue set ${queue} --keys-are-external-ids`;
+  const text = `the queue ${queue} exists without the setting keysAreExternalIds, ${harm}; ${remedy}`;
   return new CliError(cliExitCodes.conflict, "conflict", text);
 }

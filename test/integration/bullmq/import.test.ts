@@ -295,6 +295,16 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assert.deepEqual(await workOff("repeat"), ["new"]);
   });
 
+  test("a queue whose keys would not match job ids is refused before Redis changes", async () => {
+    await oldQueue("unmatched").add("job", {}, { jobId: "x" });
+    await closing(createClient(server.url)).queues.declare("unmatched", {});
+    const stored = await dump("bull:unmatched:");
+    const { code, error } = await runImport(`-q unmatched ${move}`);
+    assert.equal(code, 5);
+    assert.match(error, /--keys-are-external-ids/u);
+    assert.deepEqual(await dump("bull:unmatched:"), stored);
+  });
+
   test("a batch with more operations than a transaction holds is split", async () => {
     const jobs = await oldQueue("logged").addBulk(bulk(constants.importBatchJobs));
     await Promise.all(jobs.map((job) => job.log(job.name)));

@@ -128,7 +128,9 @@ function declaredSettings(
     const text = `the queue ${queue} has settings, so declaring it needs the role admin`;
     throw new QueueError("permission_denied", text);
   }
-  return { ...declaration, ...current, singleShard: true };
+  // Without `singleShard`, a stored `keysAreExternalIds: false` was the only choice.
+  const keys = declaration.keysAreExternalIds && { keysAreExternalIds: true };
+  return { ...declaration, ...current, ...keys, singleShard: true };
 }
 
 async function checkTransactions(call: QueueCall<Type.Static<typeof checkTransactionsBody>>) {

@@ -10,6 +10,9 @@ import {
 } from "../../../common/base/task/queue-settings.ts";
 import type { QueueFacts } from "../../router/admin/admin.ts";
 
+/** The settings that decide the ids of tasks, so that a change would lose track of existing ones. */
+const idSettings = ["singleShard", "keysAreExternalIds"] as const;
+
 /**
  * Checks new settings of a queue.
  * @throws QueueError invalid_argument, no_leader
@@ -38,9 +41,10 @@ export async function checkSingleShard(
   const queues = await facts.queues();
   const settingsOf = (queue: string) => queues?.get(queue)?.settings ?? null;
   const [was, is] = [settingsOf(name)?.singleShard === true, next.singleShard === true];
-  // A client that does not know the setting must not delete the queue's values and events.
-  if (was && next.singleShard === undefined) {
-    throw invalid("singleShard", "must be given, because the queue has it; false turns it off");
+  // A client that does not know a setting must not turn it off, which can delete values and events.
+  for (const setting of idSettings) {
+    if (!settingsOf(name)?.[setting] || next[setting] !== undefined) continue;
+    throw invalid(setting, "must be given, because the queue has it; false turns it off");
   }
   if (facts.shardCount > 1) {
     checkTargets(next, settingsOf);
@@ -53,14 +57,17 @@ export async function checkSingleShard(
       );
     }
   }
-  if (was === is) return;
+  const changeFrom = (current: QueueSettings | null | undefined) =>
+    idSettings.find((setting) => (current?.[setting] === true) !== (next[setting] === true));
+  if (changeFrom(settingsOf(name)) === undefined) return;
   const tasks = await facts.countTasks();
+  if (tasks === 0) return;
   // Another request may have made the same change, and then created the tasks.
-  if (tasks === 0 || ((await facts.queues())?.get(name)?.settings?.singleShard === true) === is)
-    return;
-  const rule = `can be turned ${is ? "on" : "off"} only while the queue has no tasks`;
+  const changed = changeFrom((await facts.queues())?.get(name)?.settings);
+  if (changed === undefined) return;
+  const rule = `can be turned ${next[changed] ? "on" : "off"} only while the queue has no tasks`;
   throw invalid(
-    "singleShard",
+    changed,
     `${rule}, also finished ones, and it has ${tasks}: purge them, or use another queue`,
   );
 }
