@@ -36,6 +36,15 @@ export async function resolveTaskId(
 }
 
 export const byKey = ["--idempotency-key <text>", "find the task by its idempotency key"] as const;
+export const inQueue = [
+  "--queue <name>",
+  "find the key or short id in this queue; needed for a key if the queue has keysAreExternalIds",
+] as const;
+
+interface KeyFlags {
+  readonly idempotencyKey?: string | undefined;
+  readonly queue?: string | undefined;
+}
 
 /**
  * Returns the id of the task that a command names by an id or by `--idempotency-key`.
@@ -44,11 +53,11 @@ export const byKey = ["--idempotency-key <text>", "find the task by its idempote
 export async function findTaskId(
   client: Pick<Client, "tasks">,
   id: string | undefined,
-  idempotencyKey: string | undefined,
+  { idempotencyKey, queue }: KeyFlags,
 ): Promise<string> {
-  if (id !== undefined && idempotencyKey === undefined) return resolveTaskId(client, id);
+  if (id !== undefined && idempotencyKey === undefined) return resolveTaskId(client, id, queue);
   if (id !== undefined || idempotencyKey === undefined) {
     throw usageError("specify either a task id or --idempotency-key");
   }
-  return (await client.tasks.getByIdempotencyKey(idempotencyKey)).id;
+  return (await client.tasks.getByIdempotencyKey(idempotencyKey, { queue })).id;
 }

@@ -13,10 +13,11 @@ import type { Registry } from "../registry.ts";
 import type { CliSession } from "../session.ts";
 import { chainLines } from "./exception-view.ts";
 import { taskFlags } from "./task-flags.ts";
-import { byKey, findTaskId, resolveTaskId } from "./task-id.ts";
+import { byKey, findTaskId, inQueue, resolveTaskId } from "./task-id.ts";
 
 interface StepFlags {
   readonly idempotencyKey?: string;
+  readonly queue?: string;
   readonly step?: string;
   readonly file?: string;
 }
@@ -26,6 +27,7 @@ export function registerSteps(task: Registry["program"], { act }: Registry): voi
     .command("steps [id]")
     .description("print a task's steps and unread signals")
     .option(...byKey)
+    .option(...inQueue)
     .option("--step <name>", "print this step with its whole value")
     .action(act(runTaskSteps));
   taskFlags.signal
@@ -35,23 +37,25 @@ export function registerSteps(task: Registry["program"], { act }: Registry): voi
     .argument("[name]", "name of the signal (required)")
     .argument("[payload]", "JSON (default: none)")
     .option(...byKey)
+    .option(...inQueue)
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
     .action(act(runTaskSignal));
   taskFlags.retry
     .addTo(task.command("retry [id]"))
     .description("run a finished task again, or a task from one of its steps (admin)")
     .option(...byKey)
+    .option(...inQueue)
     .action(act(runTaskRetry));
 }
 
 async function runTaskSteps(
   session: CliSession,
   [given]: readonly string[],
-  { idempotencyKey, step: name }: StepFlags,
+  { step: name, ...key }: StepFlags,
 ): Promise<void> {
   const { output, terminal } = session;
   const client = await session.client();
-  const id = await findTaskId(client, given, idempotencyKey);
+  const id = await findTaskId(client, given, key);
   if (name !== undefined) {
     const step = await client.tasks.getStep(id, name);
     const stack = step.exception ? ["", ...chainLines("exception", step.exception)] : [];
@@ -69,7 +73,7 @@ async function runTaskSignal(
   args: readonly string[],
   flags: StepFlags,
 ): Promise<void> {
-  const { idempotencyKey } = flags;
+  const { idempotencyKey, queue } = flags;
   const [name, text, extra] = idempotencyKey === undefined ? args.slice(1) : args;
   if (name === undefined || extra !== undefined) {
     throw usageError("specify a task id or --idempotency-key, and then the name of the signal");
@@ -77,7 +81,9 @@ async function runTaskSignal(
   const payload = await readPayload(session.terminal, text, flags.file);
   const client = await session.client();
   const task =
-    idempotencyKey === undefined ? await resolveTaskId(client, args[0] ?? "") : { idempotencyKey };
+    idempotencyKey === undefined
+      ? await resolveTaskId(client, args[0] ?? "", queue)
+      : { idempotencyKey, queue };
   const sent = await client.tasks.signal(task, name, payload, taskFlags.signal.read(flags));
   session.output.print(sent, () => [
     `${sent.taskId} ${sent.duplicate ? "had already received" : "received"} ${name}`,
@@ -90,7 +96,7 @@ async function runTaskRetry(
   flags: StepFlags,
 ): Promise<void> {
   const client = await session.client();
-  const id = await findTaskId(client, given, flags.idempotencyKey);
+  const id = await findTaskId(client, given, flags);
   const task = await client.tasks.retry(id, taskFlags.retry.read(flags));
   session.output.print(task, () => [`${task.id} ${task.state}`]);
 }

@@ -21,12 +21,13 @@ import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
 import { retryCommand } from "./retry-hint.ts";
 import { taskFlags } from "./task-flags.ts";
-import { byKey, findTaskId, resolveTaskId } from "./task-id.ts";
+import { byKey, findTaskId, inQueue, resolveTaskId } from "./task-id.ts";
 import { registerSteps, stepLines } from "./task-steps.ts";
 import { waitForResult } from "./wait.ts";
 
 interface TaskFlags {
   readonly idempotencyKey?: string;
+  readonly queue?: string;
   readonly file?: string;
   readonly order?: string;
   readonly limit?: string;
@@ -45,11 +46,13 @@ export function registerTask(registry: Registry): void {
     .command("get [id]")
     .description("print a task, its steps, and the error, stack and causes of each attempt")
     .option(...byKey)
+    .option(...inQueue)
     .action(act(runTaskGet));
   task
     .command("log [id]")
     .description("print a task's log")
     .option(...byKey)
+    .option(...inQueue)
     .action(act(runTaskLog));
   task
     .command("output [id]")
@@ -57,11 +60,13 @@ export function registerTask(registry: Registry): void {
       "print a task's output once it has finished; with --json, each chunk as it arrives",
     )
     .option(...byKey)
+    .option(...inQueue)
     .action(act(runTaskOutput));
   task
     .command("result [id]")
     .description("print a task's result; exit code 1 if it failed, 75 if it has not finished")
     .option(...byKey)
+    .option(...inQueue)
     .option("-w, --wait <duration>", "wait up to this long for the result")
     .action(act(runTaskResult));
   taskFlags.update
@@ -107,7 +112,7 @@ type Args = readonly string[];
 
 async function runTaskGet(session: CliSession, [id]: Args, flags: TaskFlags) {
   const client = await session.client();
-  const task = await client.tasks.get(await findTaskId(client, id, flags.idempotencyKey));
+  const task = await client.tasks.get(await findTaskId(client, id, flags));
   // Worker details are omitted if the token is not an admin's.
   const worker =
     task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
@@ -122,7 +127,7 @@ async function runTaskGet(session: CliSession, [id]: Args, flags: TaskFlags) {
 
 async function runTaskLog(session: CliSession, [id]: Args, flags: TaskFlags) {
   const client = await session.client();
-  const log = await client.tasks.getLog(await findTaskId(client, id, flags.idempotencyKey));
+  const log = await client.tasks.getLog(await findTaskId(client, id, flags));
   session.output.print(log, () => [
     ...(log.dropped > 0 ? [`(${log.dropped} older lines were dropped)`] : []),
     ...log.lines.map(({ at, text }) => `${at} ${printable(text)}`),
@@ -132,9 +137,7 @@ async function runTaskLog(session: CliSession, [id]: Args, flags: TaskFlags) {
 async function runTaskOutput(session: CliSession, [id]: Args, flags: TaskFlags) {
   const client = await session.client();
   const parts = new Map<string, string>();
-  for await (const chunk of client.tasks.output(
-    await findTaskId(client, id, flags.idempotencyKey),
-  )) {
+  for await (const chunk of client.tasks.output(await findTaskId(client, id, flags))) {
     if (session.output.isJson) session.output.line(chunk);
     else applyChunk(parts, chunk);
   }
@@ -144,7 +147,7 @@ async function runTaskOutput(session: CliSession, [id]: Args, flags: TaskFlags) 
 }
 
 async function runTaskResult(session: CliSession, [given]: Args, flags: TaskFlags) {
-  const id = await findTaskId(await session.client(), given, flags.idempotencyKey);
+  const id = await findTaskId(await session.client(), given, flags);
   const waitSeconds = parseSeconds("--wait", flags.wait ?? "0", { min: 0, max: 86_400 });
   return waitForResult(session, { id, waitSeconds });
 }

@@ -259,8 +259,6 @@ export interface Router {
    * They may be briefly stale after a change.
    */
   queueSettings(tenant: string, queue: string): QueueSettings | null;
-  /** Returns the ids that an idempotency key has in the queues with `keysAreExternalIds`. */
-  idsOfKeyInQueues(tenant: string, key: string): Buffer[];
   /** @param queues - those of a restricted token, which limit the owners that tasks may join */
   createBatch(
     tenant: string,

@@ -12,8 +12,7 @@ import type { QueueError } from "../../common/base/errors.ts";
 import { FairScheduler, type Slices, type TimeShares } from "../../common/base/fair-scheduler.ts";
 import { RequestBudget } from "../../common/base/request-budget.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
-import { homeShardOfQueue } from "../../common/base/task/home-shard.ts";
-import { formatTaskId, keyedIdIn } from "../../common/base/task/id.ts";
+import { formatTaskId } from "../../common/base/task/id.ts";
 import { mayRemoveCanceled, type QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { KeptLease } from "../../engine/queue/command.ts";
 import type { ModuleRegistry } from "../../engine/queue/registry.ts";
@@ -35,7 +34,6 @@ import { anyQueue, ReportedShard, WorkIndex, type WorkSource } from "./claims/wo
 import { CreateBatchBuilder, type CreateHandler } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
-import { baseIdInQueue } from "./keyed-ids.ts";
 import { activityTopics, ClusterActivity } from "./remote/activity.ts";
 import {
   QueryServer,
@@ -270,16 +268,6 @@ export class ShardRouter implements Router, ShardListener {
     const queues = this.routes.settings()?.tenant(tenant);
     if (!queues?.hasSettings) return null;
     return queues.queues.get(queue)?.settings ?? null;
-  }
-
-  idsOfKeyInQueues(tenant: string, key: string): Buffer[] {
-    const { shardCount } = this.routes;
-    const ids: Buffer[] = [];
-    for (const [queue, { settings }] of this.routes.settings()?.tenant(tenant)?.queues ?? []) {
-      const id = settings?.keysAreExternalIds && baseIdInQueue(tenant, queue, key);
-      if (id) ids.push(keyedIdIn(id, homeShardOfQueue(tenant, queue, shardCount), shardCount));
-    }
-    return ids;
   }
 
   nowMs(): number {

@@ -64,8 +64,12 @@ def task_path(task_id: str, action: str = "") -> str:
     return f"/tasks/{uuid.UUID(str(task_id))}{action}"
 
 
-def _key_path(idempotency_key: str) -> str:
-    return f"/tasks/by-idempotency-key?{urlencode({'idempotencyKey': idempotency_key})}"
+def _key_fields(idempotency_key: str, queue: str | None) -> dict[str, str]:
+    return {"idempotencyKey": idempotency_key} | ({} if queue is None else {"queue": queue})
+
+
+def _key_path(idempotency_key: str, queue: str | None) -> str:
+    return f"/tasks/by-idempotency-key?{urlencode(_key_fields(idempotency_key, queue))}"
 
 
 def step_path(task_id: str, name: str) -> str:
@@ -115,14 +119,15 @@ class _Create:
         may_differ = pattern is not None or transport.pipeline.codec is not None
         if error.code != "idempotency_conflict" or "idempotencyKey" not in fields or not may_differ:
             raise error
+        path = _key_path(fields["idempotencyKey"], fields["queue"])
         try:
-            record = await transport.request(Request("GET", _key_path(fields["idempotencyKey"])))
+            record = await transport.request(Request("GET", path))
         except QuorumQError as failure:
             if failure.code in ("not_found", "permission_denied"):
                 raise error from None
             raise
         expected = fields["payload"] if pattern is None else pattern
-        if record["queue"] != fields["queue"] or not matches(record.get("payload"), expected):
+        if not matches(record.get("payload"), expected):
             raise error
         return self.created({"id": record["id"], "duplicate": True})
 
@@ -308,18 +313,22 @@ async def signal(
     payload: object,
     signal_id: str | None,
     signals: Signals | None = None,
+    *,
+    queue: str | None = None,
 ) -> SentSignal:
     """A generated id makes the request safe to repeat."""
     if (task_id is None) == (idempotency_key is None):
         raise TypeError("specify either a task id or idempotency_key")
+    if task_id is not None and queue is not None:
+        raise TypeError("queue requires idempotency_key")
     fields: dict[str, Any] = {"name": name}
     fields["signalId"] = str(uuid.uuid4()) if signal_id is None else signal_id
     schema = schema_of_value("payload", payload) if signals is None else signals.schema(name)
     if (data := schema.encode(payload)) is not None:
-        target = _key_path(str(idempotency_key)) if task_id is None else task_path(task_id)
+        target = _key_path(str(idempotency_key), queue) if task_id is None else task_path(task_id)
         fields = await _with_encoded(transport, fields | {"payload": data}, "signal", target)
     if task_id is None:
-        fields["idempotencyKey"] = idempotency_key
+        fields |= _key_fields(str(idempotency_key), queue)
     path = "/signals" if task_id is None else task_path(task_id, "/signals")
     response = await transport.request(Request("POST", path, encode_json(fields)))
     return SentSignal(response["taskId"], signal_id is not None and response["duplicate"])

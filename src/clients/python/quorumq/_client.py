@@ -85,14 +85,19 @@ class Tasks:
         payload: object = None,
         *,
         idempotency_key: str | None = None,
+        queue: str | None = None,
         signal_id: str | None = None,
     ) -> SentSignal:
         """Sends a signal to a task, named by its id or, if that is None, by its idempotency key.
 
+        A key in a queue with `keys_are_external_ids` also needs `queue`.
+
         It is kept until the task waits for it, and counts once per `signal_id`. Fails with
         `already_settled` if the task has completed, has expired or was canceled.
         """
-        call = _calls.signal(self._transport, task_id, idempotency_key, name, payload, signal_id)
+        call = _calls.signal(
+            self._transport, task_id, idempotency_key, name, payload, signal_id, queue=queue
+        )
         return run_blocking(call)
 
     def steps(self, task_id: str) -> TaskSteps:
@@ -172,9 +177,12 @@ class AsyncTasks:
         payload: object = None,
         *,
         idempotency_key: str | None = None,
+        queue: str | None = None,
         signal_id: str | None = None,
     ) -> SentSignal:
-        call = _calls.signal(self._transport, task_id, idempotency_key, name, payload, signal_id)
+        call = _calls.signal(
+            self._transport, task_id, idempotency_key, name, payload, signal_id, queue=queue
+        )
         return await call
 
     async def steps(self, task_id: str) -> TaskSteps:

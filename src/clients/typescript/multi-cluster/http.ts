@@ -91,6 +91,7 @@ export class ClusterRouter {
     const { id } =
       typeof task === "object"
         ? await this.tasks.getByIdempotencyKey(task?.idempotencyKey, {
+            queue: task?.queue,
             timeoutMs,
             abortSignal: signal,
           })

@@ -36,10 +36,10 @@ export interface SignalOptions
 export interface TaskAccess {
   /** Returns a task with its progress and attempt history. */
   get(id: string, options?: ReadOptions): Promise<types.TaskDetailsRecord>;
-  /** Returns the task that was created with this idempotency key. */
+  /** Returns the task with this idempotency key. A queue with `keysAreExternalIds` must be given. */
   getByIdempotencyKey(
     idempotencyKey: string,
-    options?: ReadOptions,
+    options?: ReadOptions & { readonly queue?: string | undefined },
   ): Promise<types.TaskDetailsRecord>;
   /**
    * Returns a task and its result, which is null until the task has finished. See also
@@ -74,12 +74,13 @@ export interface TaskAccess {
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. It is kept until the handler waits for
    * it. Requires the role `producer` for the task's queue.
-   * @param task - its id, or the idempotency key with which it was created
+   * @param task - its id, or the idempotency key with which it was created; a key in a queue with
+   * `keysAreExternalIds` also needs the queue
    * @param payload - any value that a task's payload can be, or null
    * @throws QuorumQError already_settled if the task has completed, expired or was canceled
    */
   signal(
-    task: string | { readonly idempotencyKey: string },
+    task: string | { readonly idempotencyKey: string; readonly queue?: string | undefined },
     name: string,
     payload?: unknown,
     options?: SignalOptions,
@@ -126,7 +127,7 @@ export function createTaskAccess(api: Api): TaskAccess {
   return {
     get: (id, options) => api.call("getTask", [id], options),
     async getByIdempotencyKey(idempotencyKey, options) {
-      const { fields, call } = inputOf("getTask", options);
+      const { fields, call } = inputOf("getTaskByIdempotencyKey", options, ["idempotencyKey"]);
       return api.send("getTaskByIdempotencyKey", [], {
         fields: { idempotencyKey, ...fields },
         call,
@@ -176,7 +177,7 @@ async function* followTask<Data>(api: Api, id: string, wanted: string, options?:
   }
 }
 
-const keyNames = new Set(["idempotencyKey"]);
+const keyNames = new Set(["idempotencyKey", "queue"]);
 
 async function sendSignal(
   api: Api,

@@ -129,13 +129,13 @@ export class TaskSender {
     if (!hasCode(error, "idempotency_conflict") || !this.mayDiffer(payload, idempotencyKey))
       throw error;
     const task = await this.owner.tasks
-      .getByIdempotencyKey(idempotencyKey as string)
+      .getByIdempotencyKey(idempotencyKey as string, { queue })
       .catch((failure: unknown) => {
         throw hasCode(failure, "not_found") || hasCode(failure, "permission_denied")
           ? error
           : failure;
       });
-    if (task.queue !== queue || !hasPayload(task, payload)) throw error;
+    if (!hasPayload(task, payload)) throw error;
     return { id: task.id, duplicate: true };
   }
 }

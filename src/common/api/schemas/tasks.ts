@@ -128,6 +128,10 @@ export const createTasksBody = strictObject({
   tasks: apiField.items(constants.batchItems, "The tasks to create"),
 });
 
+export const queueOfKeyField = apiField.queue(
+  "Queue of the task; needed if it has the setting keysAreExternalIds",
+);
+
 export const cancelTaskBody = strictObject({
   force: Optional(apiField.boolean("Skip or end the cleanup of a task with steps")),
 });

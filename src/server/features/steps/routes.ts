@@ -11,9 +11,13 @@ import { formatTaskId } from "../../../common/base/task/id.ts";
 import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
 import { audited, heldJson, inSlices } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
-import { findByKey, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
+import {
+  findByKey,
+  readVisibleTask,
+  type TaskKey,
+  taskParameter,
+} from "../../edge/http/routes/read.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { baseIdOf } from "../../router/keyed-ids.ts";
 import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
 import { loadedJson, signalJson, stepJson } from "./json.ts";
 import { encodeStepName } from "./names.ts";
@@ -111,7 +115,7 @@ export const stepRoutes = [
     example: { idempotencyKey: "order-7", ...exampleSignal },
     bodyBytes: "payload",
     response: [200, signalSentSchema, "The task has the signal"],
-    handle: (call) => sendSignal(call, () => findKeyedTask(call, call.body.idempotencyKey)),
+    handle: (call) => sendSignal(call, () => findKeyedTask(call, call.body)),
   }),
   route({
     id: "retryTask",
@@ -160,16 +164,12 @@ async function sendSignal(
   return { taskId: formatTaskId(id), duplicate };
 }
 
-async function findKeyedTask(call: StepCall, key: string): Promise<Buffer> {
-  if (Buffer.byteLength(key) > constants.idempotencyKeyBytes) {
+async function findKeyedTask(call: StepCall, key: TaskKey): Promise<Buffer> {
+  if (Buffer.byteLength(key.idempotencyKey) > constants.idempotencyKeyBytes) {
     const { message } = fieldTooLarge("idempotencyKey", constants.idempotencyKeyBytes);
     throw new QueueError("invalid_argument", message, { field: "idempotencyKey" });
   }
-  const { tenant, deps } = call;
-  const hasOneId =
-    deps.router.shardCount === 1 && deps.router.idsOfKeyInQueues(tenant, key).length === 0;
-  if (hasOneId) return baseIdOf(tenant, key, 1);
-  return findByKey(call, key, (id) => readVisibleTask(call, id).then(() => id));
+  return (await findByKey(call, key)).id;
 }
 
 /** Errors with which a node rejects items before it has done anything. */

@@ -15,6 +15,7 @@ import {
   exceptionBody,
   exceptionSchema,
   newTaskFields,
+  queueOfKeyField,
   taskOptionFields,
   uniqueOptionFields,
 } from "../../../common/api/schemas/tasks.ts";
@@ -134,6 +135,7 @@ export const keyedSignalBody = strictObject({
   idempotencyKey: plain(
     apiField.nonEmpty(constants.idempotencyKeyBytes, "The key with which the task was created"),
   ),
+  queue: Optional(queueOfKeyField),
   ...signalBody.properties,
 });
 

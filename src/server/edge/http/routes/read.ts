@@ -7,6 +7,7 @@ import { taskFilterBody } from "../../../../common/api/schemas/queues.ts";
 import {
   cancelTaskBody,
   errorGroupsSchema,
+  queueOfKeyField,
   taskDetailsSchema,
   taskLogSchema,
   taskPageSchema,
@@ -20,10 +21,11 @@ import { mapInSlices } from "../../../../common/base/fair-scheduler.ts";
 import { formatTime } from "../../../../common/base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../../common/base/task/fields.ts";
 import { contentBytesOf } from "../../../../common/base/task/grant.ts";
+import { homeShardOfQueue } from "../../../../common/base/task/home-shard.ts";
 import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../../common/base/task/id.ts";
 import { failureReasons, taskStates } from "../../../../common/base/task/state.ts";
 import { systemTenant } from "../../../../common/base/webhooks.ts";
-import { baseIdOf } from "../../../router/keyed-ids.ts";
+import { baseIdInQueue, baseIdOf } from "../../../router/keyed-ids.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
 import { missingShardsOf } from "../../../router/shard-survey.ts";
 import { isTenantAdmin } from "../authorize.ts";
@@ -145,17 +147,18 @@ export const readRoutes = [
         ...plain(apiField.nonEmpty(constants.idempotencyKeyBytes, "Idempotency key")),
         required: true,
       },
+      queue: queueOfKeyField,
       ...consistencyQuery,
     },
     rawQuery,
     response: [200, taskDetailsSchema, "The task"],
     handle(call) {
       const consistency = consistencyOf(call);
-      const { idempotencyKey: key = "" } = call.query;
+      const { idempotencyKey: key = "", queue } = call.query;
       if (key === "" || Buffer.byteLength(key) > constants.idempotencyKeyBytes) {
         throw fieldError("idempotencyKey", `must have 1 to ${constants.idempotencyKeyBytes} bytes`);
       }
-      return taskByKey(call, consistency, key);
+      return taskByKey(call, consistency, { idempotencyKey: key, queue });
     },
   }),
   route({
@@ -257,66 +260,63 @@ export async function readVisibleTask(
   }
 }
 
-function taskByKey(call: HttpCall, consistency: ReadConsistency, key: string) {
+/** Names a task by its idempotency key and, if the caller knows it, its queue. */
+export interface TaskKey {
+  readonly idempotencyKey: string;
+  readonly queue?: string | undefined;
+}
+
+async function taskByKey(call: HttpCall, consistency: ReadConsistency, key: TaskKey) {
   const { shardCount } = call.deps.router;
   // A redirect to each shard's leader in turn would never end.
   const level = consistency === "leader" && shardCount > 1 ? "linearizable" : consistency;
-  return findByKey(call, key, (id) => taskWithHistory(call, level, id));
-}
-
-/** Reads the task with an idempotency key. If the tenant has none, a queue with keys of its own may. */
-export async function findByKey<T>(
-  call: HttpCall,
-  key: string,
-  read: (id: Buffer) => Promise<T>,
-): Promise<T> {
-  const { router } = call.deps;
-  try {
-    return await findByKeyedId(call, baseIdOf(call.tenant, key, router.shardCount), read);
-  } catch (error) {
-    if (!isNotFoundError(error)) throw error;
-    const found: Buffer[] = [];
-    for (const id of router.idsOfKeyInQueues(call.tenant, key)) {
-      try {
-        await readVisibleTask(call, id, "linearizable");
-        found.push(id);
-      } catch (failure) {
-        if (!isNotFoundError(failure)) throw failure;
-      }
-    }
-    const [id, other] = found;
-    if (other)
-      throw fieldError("idempotencyKey", "is in use in several queues: give the task's id");
-    if (!id) throw error;
-    return read(id);
-  }
+  const { id, task } = await findByKey(call, key, level);
+  return withHistory(call, task, id);
 }
 
 /**
- * Reads the id that an idempotency key has in each shard until one is found, because the task's
- * `fairnessKey` decides which of them has it.
+ * Reads the task with an idempotency key.
+ * @throws QueueError not_found, also if the task is not in the given queue
  */
-async function findByKeyedId<T>(
+export async function findByKey(
   call: HttpCall,
-  baseId: Buffer,
-  read: (id: Buffer) => Promise<T>,
-): Promise<T> {
-  const { shardCount } = call.deps.router;
-  const first = shardOfTaskId(baseId, 0, shardCount);
+  key: TaskKey,
+  consistency: ReadConsistency = "linearizable",
+): Promise<{ readonly id: Buffer; readonly task: TaskView }> {
   let failure: unknown;
-  for (let i = 0; i < shardCount; i++) {
-    const id = keyedIdIn(baseId, (first + i) % shardCount, shardCount);
+  for (const id of possibleIdsOf(call, key)) {
     try {
-      return await read(id);
+      const task = await readVisibleTask(call, id, consistency);
+      if (key.queue === undefined || task.queue === key.queue) return { id, task };
     } catch (error) {
-      if (failure === undefined || isNotFoundError(failure)) failure = error;
+      if (!isNotFoundError(error)) failure ??= error;
     }
   }
-  throw failure;
+  if (failure !== undefined) throw failure;
+  if (key.queue !== undefined) throw taskNotFound();
+  const hint = "to find it in a queue with keysAreExternalIds, such as BullMQ's, specify the queue";
+  throw new QueueError("not_found", `no such task; ${hint}`);
+}
+
+/** A key of the whole tenant has an id in each shard, and the task's `fairnessKey` decides among them. */
+function possibleIdsOf({ tenant, deps }: HttpCall, { idempotencyKey, queue }: TaskKey): Buffer[] {
+  const { shardCount } = deps.router;
+  if (queue !== undefined && deps.router.queueSettings(tenant, queue)?.keysAreExternalIds) {
+    const ownId = baseIdInQueue(tenant, queue, idempotencyKey);
+    if (ownId) return [keyedIdIn(ownId, homeShardOfQueue(tenant, queue, shardCount), shardCount)];
+  }
+  const baseId = baseIdOf(tenant, idempotencyKey, shardCount);
+  const first = shardOfTaskId(baseId, 0, shardCount);
+  return Array.from({ length: shardCount }, (_, i) =>
+    keyedIdIn(baseId, (first + i) % shardCount, shardCount),
+  );
 }
 
 async function taskWithHistory(call: HttpCall, consistency: ReadConsistency, id: Buffer) {
-  const task = await readVisibleTask(call, id, consistency);
+  return withHistory(call, await readVisibleTask(call, id, consistency), id);
+}
+
+async function withHistory(call: HttpCall, task: TaskView, id: Buffer) {
   holdResponse(call, contentBytesOf(task));
   const history = await readHistory(call, task, id);
   return heldJson(call, contentBytesOf(task), () => call.json.withHistory(task, history));

@@ -57,7 +57,6 @@ interface WaitingClaim {
 export class ScriptedRouter implements Router {
   readonly isLowOnMemory = () => false;
   nodeBudget = defaultBudget;
-  idsOfKeyInQueues = () => [];
   queueSettings = () => null;
   readonly limitedQueues = new Set<string>();
   mayPrefetch = (_tenant: string, queue: string) => !this.limitedQueues.has(queue);

@@ -1,10 +1,12 @@
 /** BullMQ's rules hold for native workers: a `Queue` adds the jobs, and the SDK claims them. */
-import { deepEqual, equal, ok, rejects } from "node:assert/strict";
+import { deepEqual, equal, match, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { Queue, Worker } from "bullmq";
 import { schedulerOperationsOf } from "../../../../../src/cli/import/convert.ts";
 import { createBackendFactory } from "../../../../../src/clients/bullmq/index.ts";
+import { aesGcmCodec, createClient } from "../../../../../src/clients/typescript/index.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
+import { StepNode } from "../steps/harness.ts";
 
 async function start(t: TestContext) {
   const server = await createTestServer();
@@ -38,7 +40,18 @@ async function start(t: TestContext) {
     workers.push(worker);
     return worker;
   };
-  return { queue, openWorker, client, advance, claim, complete, work, idsOf, cancel };
+  return {
+    url: server.url,
+    queue,
+    openWorker,
+    client,
+    advance,
+    claim,
+    complete,
+    work,
+    idsOf,
+    cancel,
+  };
 }
 
 test("removeOnComplete and removeOnFail free a job's id, whoever ends it", async (t) => {
@@ -62,7 +75,7 @@ test("a job's id and an idempotency key name one task, in each queue separately"
   for (const jobId of ["order-1", "é 100%"]) {
     await queue.add("job", { n: 1 }, { jobId });
     const { id } = await enqueue(jobId);
-    equal((await client.tasks.getByIdempotencyKey(jobId)).id, id);
+    equal((await client.tasks.getByIdempotencyKey(jobId, { queue: "q" })).id, id);
     ok(await work());
     await enqueue(jobId);
   }
@@ -71,9 +84,61 @@ test("a job's id and an idempotency key name one task, in each queue separately"
   await queue.add("job", { n: 1 }, { jobId: "native-first" });
   equal(await queue.count(), 1);
   await rejects(enqueue("1"), { code: "invalid_argument", field: "idempotencyKey" });
-  await client.queues.declare("other", { keysAreExternalIds: true });
-  await enqueue("order-1", "other");
-  await rejects(client.tasks.getByIdempotencyKey("order-1"), /several queues/u);
+});
+
+for (const shards of [1, 4]) {
+  test(`a key is found and signaled in the given queue, with ${shards} shards`, async () => {
+    const node = await StepNode.start(shards);
+    const key = { idempotencyKey: "order-1" };
+    const find = (query: object) => node.get("GET /tasks/by-idempotency-key", { ...key, ...query });
+    const signal = (body: object) => node.send("POST /signals", "", { ...key, name: "s", ...body });
+    const ids = new Map<string, string>();
+    for (const queue of ["a", "b", "plain"]) {
+      if (queue !== "plain")
+        await node.must("POST /queues/:queue/declare", queue, { keysAreExternalIds: true });
+      match(JSON.stringify(await find({})), /specify the queue/u);
+      ids.set(queue, (await node.create({ queue, ...key })).id);
+    }
+    for (const [queue, id] of ids) {
+      equal((await find({ queue })).id, id);
+      equal((await signal({ queue }))["taskId"], id);
+    }
+    equal((await signal({}))["taskId"], ids.get("plain"));
+    equal((await signal({ queue: "other" })).code, "not_found");
+  });
+}
+
+test("the SDK names the queue of a key, for a repeat with other bytes and for a signal", async (t) => {
+  const { url, client } = await start(t);
+  const [old, next] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)];
+  const before = createClient(url, { codec: aesGcmCodec({ keys: [old] }) });
+  const rotated = createClient(url, { codec: aesGcmCodec({ keys: [next, old] }) });
+  const key = { idempotencyKey: "k" };
+  try {
+    await client.tasks.enqueue("plain", 0, key);
+    const { id } = await before.tasks.enqueue("q", 1, key);
+    equal((await rotated.tasks.enqueue("q", 1, key)).id, id);
+    equal((await rotated.tasks.signal({ ...key, queue: "q" }, "s", 1)).taskId, id);
+  } finally {
+    await Promise.all([before.close(), rotated.close()]);
+  }
+});
+
+test("keysAreExternalIds must be given, and changes only without tasks", async (t) => {
+  const { client } = await start(t);
+  const set = (queue: string, keysAreExternalIds: boolean) =>
+    client.queues.set(queue, { singleShard: true, keysAreExternalIds });
+  const field = "keysAreExternalIds";
+  await rejects(client.queues.set("q", { singleShard: true }), { field, message: /be given/u });
+  await set("off", true);
+  await set("off", false);
+  for (const queue of ["q", "off"]) await client.tasks.enqueue(queue, {});
+  await rejects(set("q", false), { field, message: /turned off only/u });
+  await rejects(set("off", true), { field, message: /turned on only/u });
+  await set("q", true);
+  await client.queues.set("new", { keysAreExternalIds: false });
+  await client.queues.declare("new", { keysAreExternalIds: true });
+  await rejects(client.queues.set("new", { singleShard: true }), { field });
 });
 
 test("a cancel frees the id of a job that has only removeOnComplete", async (t) => {

@@ -58,7 +58,6 @@ export class FakeRouter implements Router {
   nodeBudget = defaultBudget;
   isUnderPressure = false;
   readonly isLowOnMemory = () => this.isUnderPressure;
-  idsOfKeyInQueues = () => [];
   queueSettings = () => null;
   mayPrefetch = () => true;
   onSettings = () => () => undefined;
