@@ -129,7 +129,7 @@ test("a removed node says so, and does not take the members for lost", () =>
       await cluster.live.send("POST /v1/admin/placement", { remove: "n4" }),
     ];
     for (const { body } of refusals) assert.match(JSON.stringify(body), /stop of n2 is reserved/u);
-    await cluster.live.call(`DELETE ${reservation}`);
+    await cluster.live.call(`DELETE ${reservation}?force=true`);
     await cluster.live.call("DELETE /v1/admin/members/n4");
     removed.kill();
     await removed.start();
