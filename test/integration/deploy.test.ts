@@ -385,16 +385,20 @@ describe("nginx in front of a cluster", requires(program("nginx", "-v")), () => 
         headers: { "content-type": "application/json" },
         body: '{"queue":"mail","payload":1}',
       });
-      return response.status;
+      const text = await response.text();
+      // An election is no fault of the proxy.
+      if (text.includes('"code":"no_leader"')) return null;
+      assert.equal(response.status, 202, text);
+      return text;
     };
-    for (let i = 0; i < 6; i++) assert.equal(await create(), 202);
+    for (let i = 0; i < 6; i++) await cluster.until("a create", create);
     const producer = createClient({ grpc: `127.0.0.1:${ports.grpc}` });
     assert.match((await producer.tasks.enqueue("mail", 2)).id, /^[0-9a-f-]{36}$/);
     await producer.close();
     const leader = await cluster.leader();
     const follower = cluster.nodes.find((node) => node !== leader) as ClusterNode;
     await follower.kill();
-    for (let i = 0; i < 6; i++) assert.equal(await create(), 202);
+    for (let i = 0; i < 6; i++) await cluster.until("a create", create);
   });
 });
 
