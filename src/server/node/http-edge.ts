@@ -120,6 +120,7 @@ export function httpOptionsOf({ config, self, storeClusterId }: HttpEdgeNode): H
     bodyBytes: limits.bodyBytes,
     checkWebhookUrl: createWebhookUrlCheck(addressRulesOf(config)),
     maxAttemptsDefault: defaults.maxAttempts,
+    retentionDefault: config.retention,
     leaseSecondsDefault: defaults.leaseSeconds,
   };
 }

@@ -41,6 +41,7 @@ const httpOptions = {
   cursorSecret: "secret",
   checkWebhookUrl: () => null,
   maxAttemptsDefault: config.defaults.maxAttempts,
+  retentionDefault: config.retention,
   leaseSecondsDefault: config.defaults.leaseSeconds,
 };
 

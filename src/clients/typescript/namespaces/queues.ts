@@ -37,6 +37,8 @@ export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCall
   getHistory(options?: types.GetHistoryRequest & CallOptions): Promise<types.HistoryRecord>;
   /** Returns a queue's settings and default task options; an absent one has the server's default. */
   getSettings(queue: string, options?: CallOptions): Promise<types.QueueSettingsRecord>;
+  /** Returns whether a queue is ordered, and how long it retains tasks. Requires the role `producer`. */
+  getRules(queue: string, options?: CallOptions): Promise<types.QueueRulesRecord>;
   /**
    * Replaces all settings of a queue. Omitted settings follow the queue's definition, or else
    * the server. The new settings also apply to waiting tasks, except for `startWithinSeconds`.
@@ -123,6 +125,7 @@ export function createQueueCalls(api: Api): QueueCalls {
     },
     getHistory: (options) => api.call("getHistory", [], options),
     getSettings: (queue, options) => api.call("getQueueSettings", [queue], options),
+    getRules: (queue, options) => api.call("getQueueRules", [queue], options),
     set: (queue, settings, options) => api.submit("setQueue", [queue], settings, options),
     update: (queue, change, options) => api.update("setQueue", queue, change, options),
     pause: (queue, options) => api.call("pauseQueue", [queue], options),

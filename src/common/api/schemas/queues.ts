@@ -305,6 +305,27 @@ export const pausedSchema = namedObject(
   { paused: true },
 );
 
+const retention = {
+  doneRetentionSeconds: apiField.number("Retention of completed, canceled and expired tasks"),
+  failedRetentionSeconds: apiField.number("Retention of failed tasks"),
+};
+
+export const queueRulesSchema = namedObject(
+  "QueueRules",
+  {
+    ordered: apiField.boolean("Whether the queue, or one that gets its tasks, is ordered"),
+    retainsByCount: apiField.boolean("Whether it has maxCompleted or maxFailed"),
+    doneRetentionSeconds: Optional(retention.doneRetentionSeconds),
+    failedRetentionSeconds: Optional(retention.failedRetentionSeconds),
+    server: Type.Object(retention, { description: "The retention that applies if none is set" }),
+  },
+  {
+    ordered: false,
+    retainsByCount: false,
+    server: { doneRetentionSeconds: 86_400, failedRetentionSeconds: 1_209_600 },
+  },
+);
+
 export const closedSchema = namedObject(
   "Closed",
   { closed: apiField.boolean("Whether new tasks are now rejected") },

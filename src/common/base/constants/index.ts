@@ -45,6 +45,11 @@ export const constants = {
    * keeps a retry from creating a second task. The SDK retries for half of this time.
    */
   uniqueRetainedMs: 60_000,
+  /**
+   * How long after its creation retention by count keeps a task whose create may be repeated, in ms.
+   * It covers the retries of the SDK and of the CLI. A relay extends a shorter retention by time to it.
+   */
+  repeatedCreateMs: 600_000,
   /** The payload bytes of existing unique tasks after which a batch response includes no more. */
   uniqueResponseBytes: 4 * MiB,
   /** Items in a list within a batch item. The longest is a workflow task's `after`. */

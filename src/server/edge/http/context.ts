@@ -115,6 +115,8 @@ export interface HttpOptions {
   readonly checkWebhookUrl: WebhookUrlCheck;
   /** Defaults for requests that specify no value. */
   readonly maxAttemptsDefault: number;
+  /** The retention of tasks if neither they nor their queues set one, in seconds. */
+  readonly retentionDefault: { readonly doneSeconds: number; readonly failedSeconds: number };
   readonly leaseSecondsDefault: number;
   /** The origins that CORS allows, or `*`. Empty by default. */
   readonly corsOrigins: readonly string[];

@@ -17,11 +17,6 @@ export const transactionConstants = {
   transactionBytes: 12 * MiB,
   /** The last errors of the tasks of one claim, in characters. Each task gets an equal share. */
   claimErrorChars: 512 * KiB,
-  /**
-   * How long after its creation retention by count keeps a task whose create may be repeated, in ms.
-   * It covers the retries of the SDK and of the CLI.
-   */
-  repeatedCreateMs: 600_000,
   /** The rows of a queue's index that a list or a count reads at once: about 2 ms. */
   sectionReadRows: 2_048,
   /** The number of such reads after which it returns a cursor. */

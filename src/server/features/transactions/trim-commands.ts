@@ -32,7 +32,6 @@ import { pendingOffsets, webhookOf } from "../../../engine/queue/state/on-finish
 import type { Queue } from "../../../engine/queue/state/queue.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { moveTask, operations, Transition } from "../../../engine/queue/transition.ts";
-import { transactionConstants } from "./constants.ts";
 import {
   createRetentionObserver,
   pendingRemovals,
@@ -71,7 +70,7 @@ function removeUnlessExempt(state: State, block: TaskBlock, offset: number): voi
   if (!isFinished(block.get(col.STATE, offset)) || isExempt(state, block, offset)) return;
   // Rounded, so that tasks share the rows of the retention index.
   const retriedUntil =
-    Math.ceil((block.createdAtOf(offset) + transactionConstants.repeatedCreateMs) / 1000) * 1000;
+    Math.ceil((block.createdAtOf(offset) + constants.repeatedCreateMs) / 1000) * 1000;
   if (!block.isRepeatable || retriedUntil <= state.counters.timeMs) {
     moveTask(state, operations.retentionEnd, block, offset, taskState.removed);
     return;

@@ -11,7 +11,6 @@ import { type CreateMoveOptions, create } from "../../../../src/engine/queue/com
 import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
 import { col, never, taskState } from "../../../../src/engine/queue/state/block.ts";
 import type { Queue } from "../../../../src/engine/queue/state/queue.ts";
-import { transactionConstants } from "../../../../src/server/features/transactions/constants.ts";
 import {
   backNumberMax,
   frontNumberMax,
@@ -93,7 +92,7 @@ describe("retention by count", () => {
     const op = { kind: "create", tenant, queue, priority: 0, key, tasks: [task] } as const;
     await shard.run(op);
     await shard.work();
-    await shard.advance(transactionConstants.repeatedCreateMs - 1000);
+    await shard.advance(constants.repeatedCreateMs - 1000);
     await shard.restart();
     await shard.run(op);
     equal(shard.stateOf(key), "completed");
@@ -112,7 +111,7 @@ describe("retention by count", () => {
     await shard.work();
     await shard.work();
     equal(shard.engine.peek(key)?.live, 3);
-    await shard.advance(transactionConstants.repeatedCreateMs + 1000);
+    await shard.advance(constants.repeatedCreateMs + 1000);
     equal(sectionCounts(shard.queue).completed, 1);
     await shard.work();
     equal(sectionCounts(shard.queue).completed, 1);

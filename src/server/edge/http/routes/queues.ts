@@ -6,6 +6,7 @@ import {
   pauseBody,
   pausedSchema,
   queuePageSchema,
+  queueRulesSchema,
   queueSchema,
   queueSettingsBody,
   queueSettingsSchema,
@@ -28,6 +29,7 @@ import {
   withDeclared,
 } from "../../../../common/base/task/declared-settings.ts";
 import {
+  keepsKeyOrder,
   pickQueueSettings,
   type QueueSettings,
 } from "../../../../common/base/task/queue-settings.ts";
@@ -96,6 +98,27 @@ export const queueRoutes = [
       );
       const { topic, secretGeneration, ...settings } = stored;
       return settingsResponse(call, queue, settings);
+    },
+  }),
+  route({
+    id: "getQueueRules",
+    endpoint: "GET /queues/:queue/rules",
+    summary: "Get what a producer must know to repeat a create: a queue's order and retention",
+    role: "producer",
+    response: [200, queueRulesSchema, "The rules, as this node has applied them"],
+    async handle(call) {
+      const queue = requestedQueue(call);
+      const settingsOf = (name: string) => call.deps.router.queueSettings(call.tenant, name);
+      const { doneRetentionSeconds, failedRetentionSeconds, maxCompleted, maxFailed } =
+        settingsOf(queue) ?? {};
+      const { doneSeconds, failedSeconds } = call.context.options.retentionDefault;
+      return {
+        ordered: keepsKeyOrder(queue, settingsOf),
+        retainsByCount: (maxCompleted ?? maxFailed) !== undefined,
+        ...(doneRetentionSeconds !== undefined && { doneRetentionSeconds }),
+        ...(failedRetentionSeconds !== undefined && { failedRetentionSeconds }),
+        server: { doneRetentionSeconds: doneSeconds, failedRetentionSeconds: failedSeconds },
+      };
     },
   }),
   route({

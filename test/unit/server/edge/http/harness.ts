@@ -191,6 +191,7 @@ export class Harness {
         bodyBytes: setup.bodyBytes ?? 8 * 1024 * 1024,
         checkWebhookUrl: createWebhookUrlCheck({ allow: ["10.1.0.0/16"], allowsLoopback: true }),
         maxAttemptsDefault: 5,
+        retentionDefault: { doneSeconds: 86_400, failedSeconds: 1_209_600 },
         leaseSecondsDefault: 300,
         ...(setup.corsOrigins && { corsOrigins: setup.corsOrigins }),
         ...(setup.slowMs !== undefined && { slowMs: setup.slowMs }),
