@@ -17,6 +17,7 @@ import { Output } from "./output.ts";
 import { registerCluster } from "./register/cluster.ts";
 import { registerImport } from "./register/import.ts";
 import { type LocalCommand, registerLocal } from "./register/local.ts";
+import { registerRelay } from "./register/relay.ts";
 import { registerTasks } from "./register/tasks.ts";
 import { registerWebhooks } from "./register/webhooks.ts";
 import type { CliAction, Registry } from "./registry.ts";
@@ -72,6 +73,7 @@ export async function runProgram(
   registerMembers(registry);
   registerPlacement(registry);
   registerImport(registry);
+  registerRelay(registry);
   tab(program, { completionCommandName: "completion" });
   try {
     if (argv.length === 0) program.help({ error: true });

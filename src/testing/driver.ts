@@ -8,6 +8,7 @@ import { HandlerActivity } from "./activity.ts";
 import { ChainBound } from "./chain-bound.ts";
 import { ClaimBarrier } from "./claim-barrier.ts";
 import type { TestNode } from "./node/test-node.ts";
+import { Relays } from "./relays.ts";
 import type { VirtualClock } from "./virtual-time.ts";
 
 export interface DriverOptions {
@@ -26,6 +27,7 @@ export class Driver {
   readonly ownBarrier = new ClaimBarrier(false);
   /** Closed after a run that did not end, until the next one. It holds back all workers. */
   readonly sharedBarrier = new ClaimBarrier(true);
+  readonly relays = new Relays();
   private readonly activity = new HandlerActivity();
   private readonly node: TestNode;
   private readonly clock: VirtualClock;
@@ -101,11 +103,21 @@ export class Driver {
       if (this.chain?.isExceeded) throw this.endlessError();
       const isIdle = activity.quietMs >= options.idleMs;
       if (isIdle && endMs > this.clock.wallMs()) activity.blockUntil(endMs);
+      // A handler may have committed rows, or wait for their tasks.
+      if (!this.relays.isEmpty && (await this.relay())) continue;
       if (activity.active.length === 0 && !this.node.isCallingWebhook) return;
       const limitMs = Math.max(stuckMs, 2 * options.idleMs);
       if (activity.quietMs >= limitMs) throw this.stuckError(limitMs);
       await activity.waitForChange((isIdle ? limitMs : options.idleMs) - activity.quietMs);
     }
+  }
+
+  /** Runs the relays, and returns whether anything has happened meanwhile. */
+  private async relay(): Promise<boolean> {
+    const wasActive = this.activity.active.length;
+    const hasCreated = await this.relays.flush();
+    await this.clock.settle();
+    return hasCreated || this.activity.active.length !== wasActive;
   }
 
   private endlessError(): Error {

@@ -130,6 +130,9 @@ export class InProcessServer {
     for (const [name, settings] of Object.entries(this.options.queues ?? {}))
       await this.client.queues.set(name, settings);
     if (this.worker) await this.client.definitions.publish(this.options.tasks ?? []);
+    const outbox = this.options.outbox && this.client.outbox(this.options.outbox);
+    await outbox?.migrate();
+    await outbox?.createRelay().start();
   }
 
   private linkFor(send: TestServerLink["send"]): TestServerLink {
@@ -142,6 +145,8 @@ export class InProcessServer {
         }),
       trackHandler: (handler) => this.driver.trackHandler(handler),
       trackResultWait: (id, abort, kind) => this.waits.add(id, abort, kind),
+      addRelay: (flush) => this.driver.relays.add(flush),
+      flushRelays: () => this.driver.relays.flush(),
     };
   }
 

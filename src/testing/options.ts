@@ -3,6 +3,7 @@
 import {
   type Client,
   type ClientOptions,
+  type Database,
   QuorumQError,
   type TaskDefinition,
   type TaskState,
@@ -38,6 +39,11 @@ export interface TestServerOptions {
   /** Their codec. */
   readonly codec?: ClientOptions["codec"];
   /**
+   * A pool of a PostgreSQL database. The server creates its outbox if necessary, and relays the committed
+   * rows whenever it drains, or a handle needs its task.
+   */
+  readonly outbox?: Database | undefined;
+  /**
    * The approximate length of a chain of tasks that create each other at one instant, beyond which
    * `drain` and `advance` fail. They also fail after 100 times as many new tasks. Defaults to 1,000.
    */
@@ -59,6 +65,7 @@ export const testServerOptionNames = Object.keys({
   logger: true,
   middleware: true,
   codec: true,
+  outbox: true,
   maxChainLength: true,
   idleSeconds: true,
 } satisfies Record<keyof TestServerOptions, true>);

@@ -9,7 +9,6 @@ import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import type { Client } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
-import { needsPostgres, startPostgres } from "./postgres.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
 
 const examples = fileURLToPath(new URL("../../dist/client/examples", import.meta.url));
@@ -145,36 +144,6 @@ describe("src/examples/scripts", () => {
       "result 9",
     ]);
   });
-
-  test(
-    "an outbox table is forwarded once, whoever owns its partitions",
-    needsPostgres,
-    async () => {
-      const postgres = startPostgres(directory.path);
-      try {
-        postgres.sql(`create table outbox (id bigint generated always as identity primary key,
-        part int not null, queue text not null, payload jsonb not null);
-        insert into outbox (part, queue, payload)
-        select n % 4, 'outbox', to_jsonb(n) from generate_series(1, 400) n`);
-        const children = [1, 2].map(() => start("outbox", [], postgres.env));
-        while (
-          (await http.queues.get("outbox")).ready < 400 ||
-          postgres.sql("table outbox") !== ""
-        ) {
-          await new Promise((resolve) => setTimeout(resolve, 50));
-        }
-        const ends = children.map((child) => once(child, "exit"));
-        for (const child of children) child.kill("SIGTERM");
-        assert.deepEqual(await Promise.all(ends), [
-          [0, null],
-          [0, null],
-        ]);
-        assert.equal((await http.queues.get("outbox")).ready, 400);
-      } finally {
-        postgres.stop();
-      }
-    },
-  );
 
   test("every example has a test", () => {
     const programs = readdirSync(sources).filter(

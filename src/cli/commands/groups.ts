@@ -60,9 +60,9 @@ export function registerGroups({ program, act }: Registry): void {
 
 const groupExamples = `
 Examples:
-  quorumq group add outbox part-0 part-1 part-2
-  quorumq group get outbox
-  quorumq group pause outbox part-1`;
+  quorumq group add shards part-0 part-1 part-2
+  quorumq group get shards
+  quorumq group pause shards part-1`;
 
 function linesOf({ output }: CliSession, { memberList, resourceList }: GroupRecord): string[] {
   const members = memberList.map(({ member, owned, weight, isStandby }) => {

@@ -27,6 +27,11 @@ import { createTaskSearch } from "./namespaces/tasks.ts";
 import { createWebhookCalls } from "./namespaces/webhooks.ts";
 import { createWorkerCalls } from "./namespaces/workers.ts";
 import { createWorkflowCalls } from "./namespaces/workflows.ts";
+import { driverOf } from "./outbox/drivers.ts";
+import { createOutbox } from "./outbox/outbox.ts";
+import { createRelay } from "./outbox/relay.ts";
+import { OutboxStore } from "./outbox/store.ts";
+import { OutboxWriter } from "./outbox/writer.ts";
 import type { TaskProducer } from "./producer/options.ts";
 import { StreamProducer } from "./producer/stream-producer.ts";
 import type { TaskStream, TaskStreamEvents } from "./producer/task-stream.ts";
@@ -121,7 +126,7 @@ class Resources {
     return part;
   }
 
-  /** Creates an elector or owner, which is retained only while it runs. @throws QuorumQError closed */
+  /** Creates an elector, owner or relay, which is retained only while it runs. @throws QuorumQError closed */
   ownRestartable<Part extends Pick<Owner, "start" | "stop">>(create: () => Part): Part {
     if (this.closing !== null) throw clientClosed();
     const part = create();
@@ -185,12 +190,8 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
   const api = new Api(connection.http, extensions);
   const resources = new Resources(runtime, api.calls, () => producerOf(runtime, connection));
   const { calls, producer } = resources;
-  const owner = {
-    tasks: createTaskAccess(api),
-    calls,
-    extensions,
-    timers: connection.effects.timers,
-  };
+  const { effects, tracing } = connection;
+  const owner = { tasks: createTaskAccess(api), calls, extensions, effects };
   const connected = <Options extends object>(options: Options) => {
     const misplaced = connectionNames.find((name) => name in Object(options));
     if (misplaced) throw invalidArgument(`${misplaced}: is an option of createClient`);
@@ -198,8 +199,9 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     return { log: connection.settings.logger, ...options, ...http };
   };
   const enqueueDeps = { ...owner, producer, ensureOrdered: createOrderCheck(connection) };
+  const creation = createTaskCreation(enqueueDeps, new OutboxWriter(owner, tracing));
   const client: Client = {
-    tasks: { ...createTaskCreation(enqueueDeps), ...owner.tasks, ...createTaskSearch(api) },
+    tasks: { ...creation, ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),
     schedules: createScheduleCalls(api),
     workflows: createWorkflowCalls(api, owner),
@@ -219,6 +221,12 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     },
     workers: createWorkerCalls(api),
     cluster: createClusterCalls(api),
+    outbox: (db) =>
+      createOutbox(new OutboxStore(driverOf(db, "outbox"), effects), (options) =>
+        resources.ownRestartable(() =>
+          createRelay(connection, (own) => producerOf(runtime, own), db, options),
+        ),
+      ),
     ...resources.lifecycle(
       (): Client => client,
       (options) => runtime.createWorker([connection], client, options),
@@ -228,7 +236,7 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
 }
 
 function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) {
-  const [{ effects, settings, extensions }] = all as [ClusterConnection];
+  const [{ effects, settings, extensions, tracing }] = all as [ClusterConnection];
   const byName = <Value>(create: (connection: ClusterConnection) => Value) =>
     new Map(all.map((one) => [one.name ?? "", create(one)]));
   const requesters = byName((one) => (retryMs?: number) => {
@@ -244,9 +252,10 @@ function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) 
   const { calls, producer } = resources;
   const { tasks } = router;
   const clusters = byName((one) => singleClient(runtime, one));
+  const owner = { tasks, effects, calls, extensions };
   const client: MultiClusterClient = {
     tasks: {
-      ...createTaskCreation({ tasks, timers: effects.timers, calls, extensions, producer }),
+      ...createTaskCreation({ ...owner, producer }, new OutboxWriter(owner, tracing)),
       ...tasks,
     },
     workers: router.workers,

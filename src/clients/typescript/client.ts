@@ -18,6 +18,8 @@ import type { TaskCalls } from "./namespaces/tasks.ts";
 import type { WebhookCalls } from "./namespaces/webhooks.ts";
 import type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
 import type { WorkflowCalls } from "./namespaces/workflows.ts";
+import type { Database } from "./outbox/drivers.ts";
+import type { Outbox } from "./outbox/outbox.ts";
 import type { StepCalls } from "./steps/api.ts";
 import type {
   NoDependencies,
@@ -49,7 +51,13 @@ export interface HandlerContext<
 }
 
 /** The options of a worker besides its tasks. */
-export interface WorkerSettings extends WithDurations<Omit<WorkerOptions, "queues" | "handler">> {}
+export interface WorkerSettings extends WithDurations<Omit<WorkerOptions, "queues" | "handler">> {
+  /**
+   * A pool of a PostgreSQL database. The worker then also runs a relay, which creates the tasks that were
+   * enqueued with `tx`, in any queue. Its token needs the role `producer`, and `onError` gets its errors.
+   */
+  readonly outbox?: Database | undefined;
+}
 
 /** The options of a worker for task definitions. */
 export interface TypedWorkerOptions extends WorkerSettings {
@@ -115,6 +123,12 @@ export interface Client extends ClientLifecycle {
   readonly groups: GroupCalls;
   readonly workers: WorkerCalls;
   readonly cluster: ClusterCalls;
+  /**
+   * Returns the outbox of a PostgreSQL database, which holds the tasks that were enqueued with `tx`.
+   * @param db - a pool
+   * @throws QuorumQError invalid_argument
+   */
+  outbox(db: Database): Outbox;
 }
 
 /**

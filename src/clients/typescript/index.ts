@@ -87,6 +87,11 @@ export type {
   WorkflowHandle,
   WorkflowTasks,
 } from "./namespaces/workflows.ts";
+export type { Database } from "./outbox/drivers.ts";
+export { outboxMigration } from "./outbox/format.ts";
+export type { OutboxHandle } from "./outbox/handle.ts";
+export type { FailedRow, Outbox, OutboxStatus } from "./outbox/outbox.ts";
+export type { Relay, RelayOptions } from "./outbox/relay.ts";
 export type { EncodedOptions } from "./producer/create-input.ts";
 export {
   createProducerStream,
@@ -100,7 +105,14 @@ export type { ProducerStreamEvents } from "./producer/task-stream.ts";
 export type * from "./steps/api.ts";
 export type { ClientEffects } from "./system.ts";
 export type * from "./tasks/definition.ts";
-export type { EnqueueArguments, EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
+export type {
+  EnqueueArguments,
+  EnqueueResult,
+  HandleOf,
+  InTransaction,
+  OutboxResult,
+  TaskCreation,
+} from "./tasks/enqueue.ts";
 export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";
 export type { ClientTls, TlsSource } from "./tls.ts";
 export type { TokenSource } from "./token.ts";

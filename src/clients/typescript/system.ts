@@ -56,6 +56,14 @@ export interface TestServerLink {
     abort: (reason: unknown) => void,
     kind?: "task" | "batch",
   ): () => void;
+  /**
+   * Registers a relay, which the server runs whenever it drains.
+   * @param flush - relays all rows, and returns the number of tasks created
+   * @returns the function to call when the relay has stopped
+   */
+  addRelay?(flush: () => Promise<number>): () => void;
+  /** Runs the relays, and returns whether they have created a task. */
+  flushRelays?(): Promise<boolean>;
 }
 
 /**

@@ -142,7 +142,15 @@ export interface EncodedOptions {
   readonly key: string;
   /** Equal for the tasks of one queue and key, which are sent in order; "" if they have no key. */
   readonly orderKey: string;
+  /** See `ownBlockKey`. */
+  readonly blockKey?: Uint8Array | undefined;
 }
+
+/**
+ * An option that gives a unique task a frame of its own, with this block key in its run id. The server
+ * then recognizes the task when another process sends it again.
+ */
+export const ownBlockKey = Symbol("block key");
 
 /** The group of all tasks that have an idempotency key. */
 export const keyedGroup = "";
@@ -156,7 +164,7 @@ export const uniqueGroup = "unique";
  */
 export function encodeOptions(
   queue: string,
-  given: TaskOptions,
+  given: TaskOptions & { readonly [ownBlockKey]?: Uint8Array },
   known: ReadonlySet<string> | undefined,
   clock: Clock,
   encode: (task: CheckedTask) => Uint8Array,
@@ -168,13 +176,16 @@ export function encodeOptions(
     const task = checkUnique(queue, options, { fields, unique }, clock);
     // A replacement that is sent again must not replace a later one.
     const orderKey = unique.onDuplicate === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
+    const blockKey = given[ownBlockKey];
+    const subgroup = blockKey ? `${uniqueGroup} ${blockKey.join()}` : uniqueGroup;
     return {
       task,
       fields: encode(task),
       group: uniqueGroup,
-      subgroup: uniqueGroup,
+      subgroup,
       key: "",
       orderKey,
+      blockKey,
     };
   }
   const shared = sharedInput(queue, options, fields, clock);

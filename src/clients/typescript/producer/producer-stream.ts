@@ -217,7 +217,9 @@ class RawProducerStream implements ProducerStream {
   send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame {
     if (this.isClosed) throw producerClosed();
     if (!this.hasCapacity) throw new QuorumQError("overloaded", "the window of frames is full");
-    const blockKey = checkFrameParts(parts) ? this.nextBlockKey() : null;
+    const blockKey = checkFrameParts(parts)
+      ? (parts[0]?.options.blockKey ?? this.nextBlockKey())
+      : null;
     const frame = new OutboundFrame(parts, this.nextSeq, blockKey, done, this.drop);
     // No node accepts it, so there is no need to wait for a connection.
     if (frame.payloadBytes > constants.payloadBytesMax) {

@@ -1,12 +1,16 @@
 /** The calls of `client.tasks` that create tasks. */
 
+import { checkList, checkOptions } from "../check-options.ts";
 import { describeThrown } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { callOf } from "../http/api.ts";
 import { awaitable } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import type { Database } from "../outbox/drivers.ts";
+import { ClientOutboxHandle, type OutboxHandle } from "../outbox/handle.ts";
+import type { OutboxWriter } from "../outbox/writer.ts";
 import type { Enqueued, EnqueueOutcome } from "../producer/create-call.ts";
-import type { EnqueueItem } from "../producer/create-input.ts";
+import { type EnqueueItem, taskOptionNames } from "../producer/create-input.ts";
 import { enqueueStream } from "../producer/enqueue-stream.ts";
 import type { EnqueueCallOptions, TaskProducer } from "../producer/options.ts";
 import { orAborted } from "../retry.ts";
@@ -24,8 +28,8 @@ import {
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "./handle.ts";
 import {
   checkIndependent,
-  isBoundTask,
   type PreparedTask,
+  prepareItem,
   prepareTask,
   requirePayload,
 } from "./prepare.ts";
@@ -41,6 +45,23 @@ export type EnqueueResult<Task = UntypedTask> =
 export type HandleOf<Task> =
   Task extends BoundTask<infer Input, infer Result> ? TaskHandle<Result, Input> : TaskHandle;
 
+/** Makes a call write its tasks to the [outbox](../../../docs/guide/outbox.md) of a PostgreSQL database. */
+export interface InTransaction {
+  /**
+   * The open transaction: a client of pg on which `BEGIN` has run, or the argument of a transaction's
+   * callback in postgres.js, Knex, Kysely, Drizzle or Prisma.
+   */
+  readonly tx: Database;
+}
+
+/** The outcome for one task of `enqueueMany` with `tx`. */
+export interface OutboxResult<Task = UntypedTask> {
+  readonly kind: "created";
+  readonly handle: Task extends BoundTask<infer Input, infer Result>
+    ? OutboxHandle<Result, Input>
+    : OutboxHandle;
+}
+
 /** The payload may be omitted if the definition does not say what it is. */
 export type EnqueueArguments<Input> = unknown extends Input
   ? [payload?: Input, options?: NewTaskOptions & CallOptions]
@@ -48,6 +69,25 @@ export type EnqueueArguments<Input> = unknown extends Input
 
 /** The calls that create tasks. The client's own retries never create a task twice. */
 export interface TaskCreation {
+  /**
+   * Writes a task in a PostgreSQL transaction, without contacting the server. A relay creates it if and
+   * only if the transaction commits. A delay counts from this call.
+   * @throws QuorumQError invalid_argument or payload_too_large; precondition_failed if `tx` is not an open,
+   *   writable transaction or the outbox is missing; permission_denied. These leave the transaction usable.
+   *   Any other error is the library's own.
+   * @example await db.transaction((tx) => client.tasks.enqueue(sendMail, { to }, { tx }));
+   */
+  enqueue<Input, Result, After extends object, Signals extends SignalSchemas>(
+    definition: TaskDefinition<Input, Result, After, Signals> & Independent<After>,
+    payload: Uninferred<Input>,
+    options: NewTaskOptions & CallOptions & InTransaction,
+  ): Promise<OutboxHandle<Result, Input, Signals>>;
+  /** Like the above, for a queue. */
+  enqueue(
+    queue: string,
+    payload: unknown,
+    options: NewTaskOptions & CallOptions & InTransaction,
+  ): Promise<OutboxHandle>;
   /**
    * Creates a task on a queue, and resolves once it is durable. Calls that are made in the same
    * event-loop iteration share a request, and succeed or fail individually.
@@ -72,6 +112,14 @@ export interface TaskCreation {
     ...rest: EnqueueArguments<Uninferred<Input>>
   ): Promise<TaskHandle<Result, Input, Signals>>;
   /**
+   * Like `enqueue` with `tx`, for an array of tasks. It validates all of them, and writes them with one
+   * statement.
+   */
+  enqueueMany<Task extends BoundTask | UntypedTask>(
+    tasks: readonly Task[],
+    options: CallOptions & InTransaction,
+  ): Promise<readonly OutboxResult<Task>[]>;
+  /**
    * Creates tasks on any queues, in order. Await the call for one outcome per task, or iterate over
    * it to get each outcome as it arrives. A rejected task does not affect the others.
    *
@@ -86,6 +134,11 @@ export interface TaskCreation {
     tasks: Iterable<Task> | AsyncIterable<Task>,
     options?: CallOptions,
   ): Promise<readonly EnqueueResult<Task>[]> & AsyncIterable<EnqueueResult<Task>>;
+  /** Returns the handle of a task that was enqueued with `tx`, without contacting the server. */
+  handle<Input, Result, Signals extends SignalSchemas>(
+    task: TaskDefinition<Input, Result, NoDependencies, Signals> | string,
+    key: { readonly idempotencyKey: string },
+  ): OutboxHandle<Result, Input, Signals>;
   /** Returns the handle of an existing task of a queue, without contacting the server. */
   handle(queue: string, id: string): TaskHandle;
   /** Returns the handle of an existing task of a definition, without contacting the server. */
@@ -106,13 +159,34 @@ export interface EnqueueDeps extends HandleOwner {
   ensureOrdered?(definition: TaskDefinition): Promise<void> | null;
 }
 
-export function createTaskCreation(deps: EnqueueDeps): TaskCreation {
+export function createTaskCreation(deps: EnqueueDeps, outbox: OutboxWriter): TaskCreation {
   const enqueuer = new Enqueuer(deps);
+  const writeOne = async (kind: TaskKind, payload: unknown, given: InTransaction & CallOptions) => {
+    const { tx, timeoutMs: _, abortSignal, ...options } = given;
+    checkKind(kind);
+    const task =
+      typeof kind === "string"
+        ? { ...checkOptions(options, taskOptionNames), queue: kind, payload }
+        : { definition: kind, payload, options };
+    return (await outbox.write(tx, [task], abortSignal))[0];
+  };
+  const writeMany = async (tasks: readonly AnyTask[], given: InTransaction & CallOptions) => {
+    const { tx, ...options } = given;
+    checkList("tasks", tasks);
+    const handles = await outbox.write(tx, tasks, callOf(options).call.abortSignal);
+    return handles.map((handle) => ({ kind: "created", handle }));
+  };
   const calls = {
-    enqueue: enqueuer.enqueue.bind(enqueuer),
-    enqueueMany: enqueuer.enqueueMany.bind(enqueuer),
-    handle(kind: TaskKind, id: string) {
+    enqueue: (kind: TaskKind, payload: unknown, options?: NewTaskOptions & CallOptions) =>
+      hasTransaction(options)
+        ? writeOne(kind, payload, options)
+        : enqueuer.enqueue(kind, payload, options),
+    enqueueMany: (tasks: readonly AnyTask[], options?: CallOptions) =>
+      hasTransaction(options) ? writeMany(tasks, options) : enqueuer.enqueueMany(tasks, options),
+    handle(kind: TaskKind, id: string | { readonly idempotencyKey: string }) {
       checkKind(kind);
+      const key = typeof id === "object" ? id?.idempotencyKey : undefined;
+      if (typeof key === "string") return new ClientOutboxHandle(deps, kind, key);
       if (typeof id !== "string" || id === "") throw invalidArgument("id: must be a task's id");
       return new ClientTaskHandle(deps, kind, { id, duplicate: false });
     },
@@ -177,7 +251,8 @@ class Enqueuer {
     }
     checkKind(kind);
     checkIndependent(kind);
-    const prepared = prepareWith(this.deps, kind, payload, options);
+    const { hidesValues } = this.deps.extensions;
+    const prepared = onceOrdered(this.deps, kind, prepareTask(kind, payload, options, hidesValues));
     const isValidating = this.validating.size > 0 && this.validating.has(kind);
     if (!isValidating && !isThenable(prepared)) return this.send(producer, kind, prepared);
     return this.sendInOrder(producer, kind, prepared);
@@ -302,38 +377,24 @@ function handleFactory(owner: HandleOwner, kind: TaskKind): HandleFactory {
   return (task) => new ClientTaskHandle(owner, kind, task);
 }
 
-function prepareWith(
+/** Delays a prepared task until its queue is ordered, if its definition says so. */
+function onceOrdered<Task>(
   deps: EnqueueDeps,
   definition: TaskDefinition,
-  payload: unknown,
-  options: NewTaskOptions | undefined,
-): PreparedTask | Promise<PreparedTask> {
-  const prepared = prepareTask(definition, payload, options, deps.extensions.hidesValues);
+  task: Task | Promise<Task>,
+) {
   const ordering = definition.queue.ordered ? deps.ensureOrdered?.(definition) : null;
-  return ordering ? Promise.all([prepared, ordering]).then(([task]) => task) : prepared;
+  return ordering ? Promise.all([task, ordering]).then(([own]) => own) : task;
 }
 
 function toEnqueueItem(deps: EnqueueDeps, task: AnyTask): EnqueueItem | Promise<EnqueueItem> {
-  if (!isBoundTask(task)) {
-    // With another name for the payload, the error about that name is the more useful one.
-    if (!("data" in task)) requirePayload(task.payload);
-    return task as EnqueueItem;
-  }
-  checkIndependent(task.definition);
-  return itemOf(
-    task.definition.name,
-    prepareWith(deps, task.definition, task.payload, task.options),
-  );
+  const item = prepareItem(task, deps.extensions.hidesValues);
+  return "definition" in task ? onceOrdered(deps, task.definition, item) : item;
 }
 
-function itemOf(
-  queue: string,
-  prepared: PreparedTask | Promise<PreparedTask>,
-): EnqueueItem | Promise<EnqueueItem> {
-  if (isThenable(prepared)) return prepared.then(itemOf.bind(null, queue));
-  const own = { queue, payload: prepared.payload };
-  // A spread that is followed by further properties takes ten times as long.
-  return (prepared.options ? Object.assign({}, prepared.options, own) : own) as EnqueueItem;
+/** An option `tx` that is undefined by mistake must not create the task outside the transaction. */
+function hasTransaction(options: unknown): options is InTransaction & CallOptions {
+  return typeof options === "object" && options !== null && "tx" in options;
 }
 
 async function* iterateOver<Item>(items: Promise<readonly Item[]>): AsyncGenerator<Item> {

@@ -74,7 +74,7 @@ export interface HandleOwner {
   readonly tasks: TaskAccess;
   readonly calls: OpenCalls;
   readonly extensions: Extensions;
-  readonly timers: ClientEffects["timers"];
+  readonly effects: ClientEffects;
 }
 
 /** One is created for every task, so its methods are on the prototype. */
@@ -99,7 +99,8 @@ export class ClientTaskHandle implements TaskHandle {
 
   async result(options?: CallOptions): Promise<unknown> {
     const { timeoutMs, abortSignal: signal } = callOf(options).call;
-    const { calls, timers } = this.#owner;
+    const { calls } = this.#owner;
+    const { timers } = this.#owner.effects;
     const wait = calls.beginWait(signal);
     const expire = () => {
       const text = `the task ${this.id} has not finished within ${timeoutMs} ms`;

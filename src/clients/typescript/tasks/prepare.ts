@@ -2,6 +2,7 @@
 
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
+import type { EnqueueItem } from "../producer/create-input.ts";
 import { createClientEffects } from "../system.ts";
 import { differencesOf, formatPath } from "../values/compare.ts";
 import { EncodedPayload, invalidValue, parseValue, valueJson } from "../values/encoding.ts";
@@ -85,6 +86,31 @@ export function checkIndependent({ name, after }: TaskDefinition): void {
   for (const needed in after) {
     throw invalidArgument(`${name}: runs after ${needed}, so it must be part of a workflow`);
   }
+}
+
+/** Prepares a task of `enqueueMany`. @throws QuorumQError invalid_argument */
+export function prepareItem(
+  task: BoundTask | UntypedTask,
+  hidesValues: boolean,
+): EnqueueItem | Promise<EnqueueItem> {
+  if (!isBoundTask(task)) {
+    // With another name for the payload, the error about that name is the more useful one.
+    if (!("data" in task)) requirePayload(task.payload);
+    return task as EnqueueItem;
+  }
+  const { definition, payload, options } = task;
+  checkIndependent(definition);
+  return itemOf(definition.name, prepareTask(definition, payload, options, hidesValues));
+}
+
+function itemOf(
+  queue: string,
+  prepared: PreparedTask | Promise<PreparedTask>,
+): EnqueueItem | Promise<EnqueueItem> {
+  if (isThenable(prepared)) return prepared.then(itemOf.bind(null, queue));
+  const own = { queue, payload: prepared.payload };
+  // A spread that is followed by further properties takes ten times as long.
+  return (prepared.options ? Object.assign({}, prepared.options, own) : own) as EnqueueItem;
 }
 
 /**

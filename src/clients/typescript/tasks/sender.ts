@@ -145,7 +145,7 @@ function filledOf(payload: unknown): readonly Path[] {
 }
 
 /** Ignores the fields that the schema has filled in. Bytes may hold numbers that parsing would round. */
-function hasPayload(task: TaskRecord, payload: unknown): boolean {
+export function hasPayload(task: TaskRecord, payload: unknown): boolean {
   const stored = task.payload;
   if (isUint8Array(payload))
     return compactJson(task.payloadText ?? "") === compactJson(utf8Text(payload));

@@ -19,6 +19,7 @@ export {
   RetryTask,
   TaskFailedError,
 } from "../errors.ts";
+export { outboxMigration } from "../outbox/format.ts";
 export { sdkVersion } from "../version.ts";
 
 function needsNode(name: string): () => never {

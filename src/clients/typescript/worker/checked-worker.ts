@@ -2,12 +2,28 @@
 import { checkOptions, namesOf } from "../check-options.ts";
 import { checkListener } from "../emitter.ts";
 import { workerEventNames } from "../events.ts";
+import type { Relay } from "../outbox/relay.ts";
 import type { Worker } from "./options.ts";
 import type { StopOptions } from "./shutdown.ts";
 
 const stopNames = namesOf<StopOptions>()(["graceSeconds"]);
 
-export function checkedWorker(inner: Worker): Worker {
+/** @param relay - runs as long as the worker does */
+export function checkedWorker(inner: Worker, relay?: Relay): Worker {
+  let isStopped = false;
+  const stopRelay = () => {
+    isStopped = true;
+    return relay?.stop();
+  };
+  // A reload of the application's code stops the inner worker.
+  if (relay) inner.once("stopped", stopRelay);
+  const startBoth = async () => {
+    if (!isStopped) await relay?.start();
+    await inner.start().catch(async (error: unknown) => {
+      await relay?.stop();
+      throw error;
+    });
+  };
   const listen =
     (method: "on" | "once" | "off"): Worker["on"] =>
     (event, listener) => {
@@ -19,12 +35,12 @@ export function checkedWorker(inner: Worker): Worker {
     on: listen("on"),
     once: listen("once"),
     off: listen("off"),
-    start: () => inner.start(),
+    start: relay ? startBoth : () => inner.start(),
     async stop(options) {
       // The value is left to `graceMsOf`, which tolerates an invalid one.
       const hasGrace = typeof options?.graceSeconds === "string";
       checkOptions(hasGrace ? { ...options, graceSeconds: 0 } : options, stopNames);
-      await inner.stop(options);
+      await Promise.all([inner.stop(options), stopRelay()]);
     },
   };
   return worker;

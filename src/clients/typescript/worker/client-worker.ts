@@ -8,7 +8,7 @@ import type {
   UntypedWorkerOptions,
 } from "../client.ts";
 import type { ClusterConnection } from "../connection.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
 import { warnVisibly } from "../logger.ts";
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
@@ -63,7 +63,7 @@ export interface WorkerPlatform {
   ): void;
 }
 
-const optionNames = namesOf<UntypedWorkerOptions>()(["tasks", ...workerOptionNames]);
+const optionNames = namesOf<UntypedWorkerOptions>()(["tasks", "outbox", ...workerOptionNames]);
 
 /** @throws QuorumQError invalid_argument */
 export function createClientWorker(
@@ -73,7 +73,12 @@ export function createClientWorker(
   given: ClientWorkerOptions,
 ): Worker {
   const create = (options: ClientWorkerOptions) => buildWorker(platform, clusters, client, options);
-  return checkedWorker(new ReloadingWorker(clusters, given, create));
+  const { outbox, onError } = checkOptions(given, optionNames);
+  if (outbox && "clusters" in client)
+    throw invalidArgument("outbox: needs one cluster; use the relay of one of client.clusters");
+  const options = { onError: onError && ((error: QuorumQError) => onError(error, undefined)) };
+  const relay = outbox && (client as Client).outbox(outbox).createRelay(options);
+  return checkedWorker(new ReloadingWorker(clusters, given, create), relay);
 }
 
 function buildWorker(
@@ -86,7 +91,7 @@ function buildWorker(
     const advice = "export the definition from a module that does not create a worker";
     throw invalidArgument(`createWorker: called in a sandbox; ${advice}`);
   }
-  const { tasks, queues, handler, ...settings } = checkOptions(given, optionNames);
+  const { tasks, queues, handler, outbox: _, ...settings } = checkOptions(given, optionNames);
   checkTaskSource({ tasks, queues, handler });
   const { effects, extensions } = clusters[0] as ClusterConnection;
   const dispatcher = new Dispatcher(tasks ?? [], extensions.hidesValues, (name, sandbox) => {

@@ -1,0 +1,86 @@
+/** The outbox's tables, and what the SDKs store in them. See src/docs/internals/formats.md. */
+
+import { QuorumQError } from "../errors.ts";
+import type { TaskOptions } from "../producer/create-input.ts";
+import type { EncodedPayload } from "../values/encoding.ts";
+
+/** The version of the tables. A relay refuses any other. */
+export const outboxFormat = 1;
+
+/** The column `options` of a row. */
+export interface RowOptions extends TaskOptions {
+  readonly sdk?: RowHints | undefined;
+}
+
+/** What an SDK knows of a task besides its options. */
+export interface RowHints {
+  /** The declaration of an ordered definition, which must be in force before the task is created. */
+  readonly definition?: string | undefined;
+  /** Set if the payload is a JSON string with the task's bytes in Base64. */
+  readonly isBase64?: true | undefined;
+  /** Set if a codec has encoded the payload of a task with the caller's idempotency key. */
+  readonly isEncoded?: true | undefined;
+  /** For such a key, the paths of the values that the payload's schema has filled in. */
+  readonly filled?: EncodedPayload["filled"] | undefined;
+}
+
+export function notMigrated(): QuorumQError {
+  const text = "the database has no table quorumq.outbox; create it with `quorumq relay migrate`";
+  return new QuorumQError("precondition_failed", text);
+}
+
+/** Rows live for milliseconds, so vacuum must not wait for a fraction of the table, or sleep. */
+const shortLived = `WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000,
+          autovacuum_vacuum_cost_delay = 0)`;
+
+/** The SQL that creates the outbox in PostgreSQL 13 or later. It is one statement, and safe to repeat. */
+export const outboxMigration = `DO $$
+BEGIN
+  PERFORM pg_advisory_xact_lock(hashtext('quorumq.outbox'));
+  IF to_regclass('quorumq.outbox') IS NOT NULL THEN RETURN; END IF;
+  IF current_setting('server_version_num')::int < 130000
+    OR current_setting('server_encoding') <> 'UTF8' THEN
+    RAISE 'the outbox needs PostgreSQL 13 or later, and a database with the encoding UTF8';
+  END IF;
+  IF to_regnamespace('quorumq') IS NULL THEN CREATE SCHEMA quorumq; END IF;
+
+  -- New tasks. Applications insert the last three columns.
+  CREATE TABLE quorumq.outbox (
+    id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    created_at timestamptz NOT NULL DEFAULT statement_timestamp(),
+    queue text NOT NULL,
+    payload json NOT NULL,
+    options json
+  ) ${shortLived};
+  -- Without compression, a relay knows the size of a row before it reads it.
+  ALTER TABLE quorumq.outbox ALTER payload SET STORAGE EXTERNAL, ALTER options SET STORAGE EXTERNAL;
+
+  -- Tasks that could not be created at once.
+  CREATE TABLE quorumq.outbox_deferred (
+    LIKE quorumq.outbox INCLUDING STORAGE,
+    order_key text,
+    in_doubt_since timestamptz,
+    error text,
+    is_refused boolean NOT NULL,
+    PRIMARY KEY (id)
+  ) ${shortLived};
+  CREATE INDEX ON quorumq.outbox_deferred (order_key, id) WHERE order_key IS NOT NULL;
+
+  -- The rows that relays are sending.
+  CREATE TABLE quorumq.outbox_claims (
+    number bigint PRIMARY KEY,
+    ids bigint[] NOT NULL,
+    is_deferred boolean NOT NULL,
+    takeovers int NOT NULL DEFAULT 0,
+    claimed_at timestamptz NOT NULL,
+    expires_at timestamptz NOT NULL
+  ) ${shortLived};
+
+  CREATE TABLE quorumq.outbox_state (
+    id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    format int NOT NULL,
+    last_claim bigint NOT NULL
+  );
+  INSERT INTO quorumq.outbox_state (format, last_claim) VALUES (${outboxFormat}, 0);
+END
+$$`;

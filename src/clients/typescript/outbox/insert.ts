@@ -1,0 +1,116 @@
+/**
+ * Inserts rows in the application's transaction, and nowhere else.
+ *
+ * A failed statement aborts the transaction, and most libraries then report a commit that rolls back as a
+ * success. Savepoints would cost two round trips, and concurrent ones undo each other. So everything that
+ * can be known to fail is checked by statements that cannot.
+ *
+ * pg and Drizzle run a statement outside its transaction if that has ended, or on a pool. The insert
+ * therefore requires a transaction id, which only an earlier statement of the same transaction can have
+ * assigned.
+ */
+
+import { describeThrown } from "../error-text.ts";
+import { QuorumQError } from "../errors.ts";
+import { warnOnce } from "../logger.ts";
+import { type Database, type Driver, driverOf, type SqlRow } from "./drivers.ts";
+import { notMigrated } from "./format.ts";
+
+/** The texts of the columns `queue`, `payload` and `options`. */
+export type NewRow = readonly [queue: string, payload: string, options: string];
+
+/** Inserts the rows of one call. */
+export type Insert = (rows: readonly NewRow[]) => Promise<void>;
+
+/** Keeps a statement far below the limits of strings and of PostgreSQL's messages. */
+export const statementCharsMax = 128 * 2 ** 20;
+
+const into = "INSERT INTO quorumq.outbox (queue, payload, options)";
+const oneRow = `${into} SELECT $1::text, $2::text::json, $3::text::json`;
+const elements = (n: number) => `json_array_elements_text($${n}::text::json)`;
+const manyRows = `${into} SELECT q, p::json, o::json
+  FROM ROWS FROM (${elements(1)}, ${elements(2)}, ${elements(3)}) AS r (q, p, o)`;
+/** If the transaction has no id yet, this is false, but assigns one. */
+const hasId = "pg_current_xact_id_if_assigned() IS NOT NULL OR pg_current_xact_id() IS NULL";
+const hasGivenId = "pg_current_xact_id_if_assigned()::text = $4::text";
+
+const probe = `SELECT CASE
+  WHEN current_setting('transaction_read_only')::boolean THEN 'readOnly'
+  WHEN to_regnamespace('quorumq') IS NULL THEN 'missing'
+  WHEN NOT has_schema_privilege(to_regnamespace('quorumq'), 'USAGE') THEN 'denied'
+  WHEN to_regclass('quorumq.outbox') IS NULL THEN 'missing'
+  WHEN NOT has_table_privilege(to_regclass('quorumq.outbox'), 'INSERT') THEN 'denied'
+  ELSE pg_current_xact_id()::text END AS id`;
+
+const obstacles: Readonly<Record<string, () => QuorumQError>> = {
+  readOnly: () => new QuorumQError("precondition_failed", "tx: is a read-only transaction"),
+  missing: notMigrated,
+  denied: () =>
+    new QuorumQError(
+      "permission_denied",
+      "tx: its role needs USAGE on the schema quorumq and INSERT on quorumq.outbox",
+    ),
+};
+
+/** The values of `Driver.source` whose last insert has succeeded. */
+const verified = new WeakSet<object>();
+/** By transaction, the probe that is running. Concurrent calls share it. */
+const probes = new WeakMap<Database, Promise<readonly SqlRow[]>>();
+/** By transaction, resolves when all its calls have ended. */
+const pending = new WeakMap<Database, Promise<unknown>>();
+
+/**
+ * Runs one call of `enqueue`. The calls of a transaction insert their rows in the order of the calls.
+ * @param isImmediate - whether `call` inserts synchronously. Otherwise the connection may serve another
+ *   transaction by then, so the id of the present one is read first.
+ * @throws QuorumQError invalid_argument, precondition_failed or permission_denied, which leave the
+ *   transaction usable; the library's error if a statement fails
+ */
+export function inTransaction<Value>(
+  tx: Database,
+  isImmediate: boolean,
+  call: (insert: Insert) => Promise<Value>,
+): Promise<Value> {
+  const driver = driverOf(tx, "tx");
+  const earlier = pending.get(tx);
+  const isDirect = isImmediate && earlier === undefined && verified.has(driver.source);
+  const id = isDirect ? undefined : transactionId(tx, driver);
+  const done = call(async (rows) => {
+    if (earlier) await earlier;
+    if (rows.length > 0) await insertRows(driver, rows, id && (await id));
+  });
+  const ended = Promise.allSettled([done, id, earlier]).then(() => {
+    if (pending.get(tx) === ended) pending.delete(tx);
+  });
+  pending.set(tx, ended);
+  // The caller's next call must find no pending one.
+  return ended.then(() => done);
+}
+
+async function transactionId(tx: Database, driver: Driver): Promise<string> {
+  const rows = probes.get(tx) ?? driver.query(probe, []).finally(() => probes.delete(tx));
+  probes.set(tx, rows);
+  const id = String((await rows)[0]?.["id"]);
+  const obstacle = obstacles[id];
+  if (obstacle) throw obstacle();
+  return id;
+}
+
+async function insertRows(driver: Driver, rows: readonly NewRow[], id: string | undefined) {
+  const source = rows.length === 1 ? oneRow : manyRows;
+  const column = (i: number) => JSON.stringify(rows.map((row) => row[i]));
+  const values = rows.length === 1 ? (rows[0] as NewRow) : [0, 1, 2].map(column);
+  const text = `${source} WHERE ${id ? hasGivenId : hasId} RETURNING ''::text AS id`;
+  for (let attempts = id ? 1 : 2; attempts > 0; attempts--) {
+    const inserted = await driver.query(text, id ? [...values, id] : values).catch((error) => {
+      verified.delete(driver.source);
+      const rule = "PostgreSQL rolls such a transaction back, even if the error is caught";
+      const warning = `enqueue with tx has failed: ${describeThrown(error).slice(-200)}; ${rule}`;
+      warnOnce(warning, warning);
+      throw error;
+    });
+    if (inserted.length > 0) return void verified.add(driver.source);
+  }
+  const advice = "pass the transaction instead of its pool, and await enqueue before it ends";
+  throw new QuorumQError("precondition_failed", `tx: is not an open transaction; ${advice}`);
+}

@@ -1,0 +1,136 @@
+/** `enqueue` and `enqueueMany` with `tx`: does all that a plain call does before it sends, and writes rows. */
+
+import { exceedsBytes } from "../../../common/base/bytes.ts";
+import { constants } from "../../../common/base/constants/index.ts";
+import { formatTime } from "../../../common/base/rfc3339.ts";
+import { checkOptions } from "../check-options.ts";
+import { asQuorumQError } from "../error-text.ts";
+import { clientClosed, QuorumQError } from "../errors.ts";
+import { sizeError } from "../grpc/size-limits.ts";
+import { base64Text, isUint8Array } from "../host.ts";
+import { type EnqueueItem, encodeOptions, itemOptionNames } from "../producer/create-input.ts";
+import { type SendSpan, SendSpans } from "../producer/spans.ts";
+import { declarationJson } from "../tasks/declaration.ts";
+import type { BoundTask, TaskDefinition, UntypedTask } from "../tasks/definition.ts";
+import type { HandleOwner } from "../tasks/handle.ts";
+import { intercept, sealed } from "../tasks/outgoing.ts";
+import { isBoundTask, prepareItem } from "../tasks/prepare.ts";
+import { isThenable } from "../tasks/validate.ts";
+import { ClientTracer, type TracingOptions } from "../tracing.ts";
+import { EncodedPayload, valueJson } from "../values/encoding.ts";
+import type { Database } from "./drivers.ts";
+import type { RowHints, RowOptions } from "./format.ts";
+import { ClientOutboxHandle } from "./handle.ts";
+import { type Insert, inTransaction, type NewRow, statementCharsMax } from "./insert.ts";
+
+type AnyTask = BoundTask | UntypedTask;
+type Item = EnqueueItem & { readonly sdk?: RowHints };
+
+const noBytes = new Uint8Array(0);
+
+export class OutboxWriter {
+  private readonly owner: HandleOwner;
+  private readonly spans: SendSpans | null;
+  /** The JSON that publishes each ordered definition. */
+  private readonly declarations = new WeakMap<TaskDefinition, string>();
+
+  constructor(owner: HandleOwner, tracing: TracingOptions | undefined) {
+    this.owner = owner;
+    this.spans = tracing ? new SendSpans(new ClientTracer(tracing), owner.effects.timers) : null;
+  }
+
+  /** Validates all tasks, and then writes them with one statement. @throws as `inTransaction` does */
+  async write(tx: Database, tasks: readonly AnyTask[], signal: AbortSignal | undefined) {
+    const { extensions, calls } = this.owner;
+    if (calls.isClosed) throw clientClosed();
+    signal?.throwIfAborted();
+    const prepared: (Item | Promise<Item>)[] = [];
+    try {
+      for (const task of tasks) prepared.push(this.prepare(task));
+    } catch (error) {
+      await Promise.allSettled(prepared);
+      throw error;
+    }
+    const isImmediate = extensions.enqueue.length === 0 && !prepared.some(isThenable);
+    const kinds = tasks.map((task) => (isBoundTask(task) ? task.definition : task.queue));
+    const keys = await inTransaction(tx, isImmediate, async (insert) => {
+      if (isImmediate) return this.insert(prepared as Item[], insert);
+      const items = await Promise.all(prepared);
+      return intercept(extensions, "enqueue", items, (own) => this.insert(own, insert));
+    });
+    return kinds.map((kind, i) => new ClientOutboxHandle(this.owner, kind, keys[i] as string));
+  }
+
+  private prepare(task: AnyTask): Item | Promise<Item> {
+    const { extensions } = this.owner;
+    const given = prepareItem(task, extensions.hidesValues);
+    const item = isThenable(given) ? given.then(this.check) : this.check(given);
+    if (!isBoundTask(task) || !task.definition.queue.ordered) return item;
+    const declare = (own: Item, definition: string) => {
+      this.declarations.set(task.definition, definition);
+      return { ...own, sdk: { ...own.sdk, definition } };
+    };
+    const known = this.declarations.get(task.definition);
+    if (known !== undefined && !isThenable(item)) return declare(item, known);
+    const declaration = known ?? declarationJson(task.definition, extensions);
+    return Promise.all([item, declaration]).then((both) => declare(...both));
+  }
+
+  /** Returns a copy of the item that later changes of the payload do not affect. */
+  private readonly check = (given: EnqueueItem): Item => {
+    const item: { -readonly [Name in keyof Item]: Item[Name] } = checkOptions(
+      given,
+      itemOptionNames,
+    );
+    const { payload } = item;
+    const filled = payload instanceof EncodedPayload ? payload.filled : [];
+    const isEncoded = this.owner.extensions.codec !== undefined || undefined;
+    if (item.idempotencyKey !== undefined && (isEncoded || filled.length > 0))
+      item.sdk = { isEncoded, filled };
+    item.payload = isUint8Array(payload)
+      ? Uint8Array.from(payload)
+      : new EncodedPayload(valueJson(payload, "payload"), []);
+    return item;
+  };
+
+  /** @returns the idempotency key of each task; "" for a unique one */
+  private async insert(items: readonly Item[], insert: Insert): Promise<string[]> {
+    const queue = items.every((item) => item.queue === items[0]?.queue) ? items[0]?.queue : "";
+    const span = this.spans?.join(queue ?? "") ?? null;
+    const keys = items.map(({ idempotencyKey, uniqueKey }) =>
+      uniqueKey === undefined ? (idempotencyKey ?? `outbox:${crypto.randomUUID()}`) : "",
+    );
+    const rows = items.map((item, i) => this.rowOf(item, keys[i] as string, span));
+    if (rows.reduce((sum, row) => sum + row[1].length + row[2].length, 0) > statementCharsMax) {
+      const text = `tasks: must have at most ${statementCharsMax} characters in one call with tx`;
+      throw new QuorumQError("payload_too_large", text);
+    }
+    if (span) this.spans?.track(rows, span, rows.length);
+    try {
+      await insert(rows);
+      return keys;
+    } catch (error) {
+      this.spans?.failed(rows, asQuorumQError(error));
+      throw error;
+    } finally {
+      this.spans?.finished(rows, "");
+    }
+  }
+
+  private rowOf(item: Item, key: string, span: SendSpan | null): NewRow {
+    const { queue, payload, sdk, ...given } = sealed(this.owner.extensions, item);
+    const { clock } = this.owner.effects;
+    const { shared } = encodeOptions(queue, given, itemOptionNames, clock, () => noBytes).task;
+    const options: { -readonly [Name in keyof RowOptions]: RowOptions[Name] } =
+      span?.optionsOf(given) ?? given;
+    if (key !== "") options.idempotencyKey = key;
+    if (options.runAt !== undefined) options.runAt = formatTime(shared.runAtMs as number);
+    const isBase64 = isUint8Array(payload);
+    const json = isBase64 ? `"${base64Text(payload)}"` : valueJson(payload, "payload");
+    const bytesMax = constants.payloadBytesMax;
+    if (isBase64 ? payload.length > bytesMax : exceedsBytes(json, bytesMax))
+      throw sizeError("payload", isBase64 ? payload.length : Buffer.byteLength(json), bytesMax);
+    options.sdk = isBase64 ? { ...sdk, isBase64 } : sdk;
+    return [queue, json, JSON.stringify(options)];
+  }
+}
