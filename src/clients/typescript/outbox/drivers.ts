@@ -17,6 +17,8 @@ export type SqlRow = Readonly<Record<string, string | null>>;
 export interface Driver {
   /** An object that is shared only by transactions of one database and role. */
   readonly source: object;
+  /** Whether the library vouches that a statement which is issued now runs in a transaction, or fails. */
+  readonly isInTransaction?: boolean;
   /** Runs one statement with the placeholders `$1`, `$2`, …. @throws the library's error */
   query(text: string, values: readonly string[]): Promise<readonly SqlRow[]>;
 }
@@ -31,11 +33,14 @@ interface Libraries {
   unsafe(text: string, values: readonly string[], options: object): PromiseLike<Rows>;
   readonly json?: object;
   raw(text: string, values: readonly string[]): Result;
+  readonly isTransaction?: boolean;
   readonly client?: { readonly config?: object };
   withoutPlugins(): { executeQuery(query: object): Result };
   getExecutor?(): { readonly adapter: object };
   readonly session?: { readonly client?: object };
   query(text: string, values: readonly string[]): Result;
+  readonly readyForQuery?: boolean;
+  getTransactionStatus?(): string | null;
 }
 
 /** @throws QuorumQError invalid_argument, which names `field` */
@@ -47,12 +52,20 @@ export function driverOf(given: Database, field: string): Driver {
   if (typeof db.withoutPlugins === "function") return kysely(db);
   // Drizzle takes statements only as objects of its own classes, but wraps one of the drivers.
   if (db.session?.client) return driverOf(db.session.client, field);
-  if (typeof db.query === "function")
-    return { source: db, query: async (text, values) => (await db.query(text, values)).rows };
+  if (typeof db.query === "function") return pg(db);
   throw invalidValue(
     field,
     "must be an object of pg, postgres.js, Knex, Kysely, Drizzle or Prisma",
   );
+}
+
+function pg(db: Libraries): Driver {
+  return {
+    source: db,
+    // Otherwise a statement that is running or queued may end the transaction.
+    isInTransaction: db.readyForQuery === true && db.getTransactionStatus?.() === "T",
+    query: async (text, values) => (await db.query(text, values)).rows,
+  };
 }
 
 function prisma(db: Libraries): Driver {
@@ -73,6 +86,7 @@ function postgresJs(db: Libraries): Driver {
 function knex(db: Libraries): Driver {
   return {
     source: db.client?.config ?? db,
+    isInTransaction: db.isTransaction === true,
     async query(text, values) {
       const positional: string[] = [];
       const marked = text.replace(/\$(\d+)/gu, (_, position: string) => {

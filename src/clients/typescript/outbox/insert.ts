@@ -7,7 +7,7 @@
  *
  * pg and Drizzle run a statement outside its transaction if that has ended, or on a pool. The insert
  * therefore requires a transaction id, which only an earlier statement of the same transaction can have
- * assigned.
+ * assigned. That condition costs half an insert, and is omitted if the library vouches for the transaction.
  */
 
 import { describeThrown } from "../error-text.ts";
@@ -20,12 +20,13 @@ import { notMigrated } from "./format.ts";
 export type NewRow = readonly [queue: string, payload: string, options: string];
 
 /** Inserts the rows of one call. */
-export type Insert = (rows: readonly NewRow[]) => Promise<void>;
+export type Insert = (rows: readonly NewRow[]) => Promise<unknown>;
 
 /** Keeps a statement far below the limits of strings and of PostgreSQL's messages. */
 export const statementCharsMax = 128 * 2 ** 20;
 
 const into = "INSERT INTO quorumq.outbox (queue, payload, options)";
+const plainRow = `${into} VALUES ($1, $2, $3)`;
 const oneRow = `${into} SELECT $1::text, $2::text::json, $3::text::json`;
 const elements = (n: number) => `json_array_elements_text($${n}::text::json)`;
 const manyRows = `${into} SELECT q, p::json, o::json
@@ -74,6 +75,7 @@ export function inTransaction<Value>(
   const driver = driverOf(tx, "tx");
   const earlier = pending.get(tx);
   const isDirect = isImmediate && earlier === undefined && verified.has(driver.source);
+  if (isDirect && driver.isInTransaction) return call((rows) => insertPlainly(driver, rows));
   const id = isDirect ? undefined : transactionId(tx, driver);
   const done = call(async (rows) => {
     if (earlier) await earlier;
@@ -96,21 +98,33 @@ async function transactionId(tx: Database, driver: Driver): Promise<string> {
   return id;
 }
 
+function valuesOf(rows: readonly NewRow[]): readonly string[] {
+  return rows.length === 1
+    ? (rows[0] as NewRow)
+    : [0, 1, 2].map((i) => JSON.stringify(rows.map((row) => row[i])));
+}
+
+function insertPlainly(driver: Driver, rows: readonly NewRow[]): Promise<unknown> {
+  return run(driver, rows.length === 1 ? plainRow : manyRows, valuesOf(rows));
+}
+
+/** @param id - the id that the transaction must have; by default any */
 async function insertRows(driver: Driver, rows: readonly NewRow[], id: string | undefined) {
   const source = rows.length === 1 ? oneRow : manyRows;
-  const column = (i: number) => JSON.stringify(rows.map((row) => row[i]));
-  const values = rows.length === 1 ? (rows[0] as NewRow) : [0, 1, 2].map(column);
   const text = `${source} WHERE ${id ? hasGivenId : hasId} RETURNING ''::text AS id`;
-  for (let attempts = id ? 1 : 2; attempts > 0; attempts--) {
-    const inserted = await driver.query(text, id ? [...values, id] : values).catch((error) => {
-      verified.delete(driver.source);
-      const rule = "PostgreSQL rolls such a transaction back, even if the error is caught";
-      const warning = `enqueue with tx has failed: ${describeThrown(error).slice(-200)}; ${rule}`;
-      warnOnce(warning, warning);
-      throw error;
-    });
-    if (inserted.length > 0) return void verified.add(driver.source);
-  }
+  const values = id ? [...valuesOf(rows), id] : valuesOf(rows);
+  for (let attempts = id ? 1 : 2; attempts > 0; attempts--)
+    if ((await run(driver, text, values)).length > 0) return void verified.add(driver.source);
   const advice = "pass the transaction instead of its pool, and await enqueue before it ends";
   throw new QuorumQError("precondition_failed", `tx: is not an open transaction; ${advice}`);
+}
+
+function run(driver: Driver, text: string, values: readonly string[]) {
+  return driver.query(text, values).catch((error: unknown) => {
+    verified.delete(driver.source);
+    const rule = "PostgreSQL rolls such a transaction back, even if the error is caught";
+    const warning = `enqueue with tx has failed: ${describeThrown(error).slice(-200)}; ${rule}`;
+    warnOnce(warning, warning);
+    throw error;
+  });
 }

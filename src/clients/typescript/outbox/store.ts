@@ -142,7 +142,7 @@ const selectObstacles = `
  * An acknowledged row is deleted even if the claim has been lost. After a failover of PostgreSQL that has
  * lost commits, its id may belong to a newer row, and the claim's number to a newer claim.
  */
-const isSent = `id = ANY ($3::text::bigint[]) AND ${micros("created_at")} <= $4::text::bigint`;
+const isSent = `id = ANY ($3::text::bigint[]) AND ${micros("created_at")} <= $5::text::bigint`;
 const endClaim = `DELETE FROM quorumq.outbox_claims
   WHERE ${isOwn} AND ${micros("claimed_at")} = $4::text::bigint`;
 const deleteSent = `sent AS (DELETE FROM quorumq.outbox WHERE ${isSent}),
@@ -153,7 +153,7 @@ const finish = `WITH ${deleteSent} ${endClaim}`;
 const finishAndDefer = `
   WITH ${deleteSent}, claim AS (${endClaim} RETURNING claimed_at), failed AS (
     SELECT f.*, CASE WHEN "isInDoubt" THEN claimed_at END AS since
-    FROM claim, json_to_recordset($5::text::json)
+    FROM claim, json_to_recordset($6::text::json)
       AS f (id bigint, "orderKey" text, error text, "isRefused" boolean, "isInDoubt" boolean)
   ), moved AS (
     DELETE FROM quorumq.outbox WHERE id = ANY (ARRAY(SELECT id FROM failed)) RETURNING *
@@ -259,7 +259,14 @@ export class OutboxStore {
   async finish(claim: Claim, deferrals: readonly Deferral[]): Promise<void> {
     const kept = new Set(deferrals.map(({ id }) => id));
     const sent = claim.rows.map(({ id }) => id).filter((id) => !kept.has(id));
-    const values = [claim.number, claim.takeovers, `{${sent.join()}}`, claim.claimedUs];
+    const newestUs = Math.max(0, ...claim.rows.map(({ createdUs }) => Number(createdUs)));
+    const values = [
+      claim.number,
+      claim.takeovers,
+      `{${sent.join()}}`,
+      claim.claimedUs,
+      `${newestUs}`,
+    ];
     if (deferrals.length === 0) await this.query(finish, ...values);
     else await this.query(finishAndDefer, ...values, JSON.stringify(deferrals, asColumn));
   }

@@ -53,10 +53,10 @@ export class OutboxWriter {
     }
     const isImmediate = extensions.enqueue.length === 0 && !prepared.some(isThenable);
     const kinds = tasks.map((task) => (isBoundTask(task) ? task.definition : task.queue));
-    const keys = await inTransaction(tx, isImmediate, async (insert) => {
-      if (isImmediate) return this.insert(prepared as Item[], insert);
-      const items = await Promise.all(prepared);
-      return intercept(extensions, "enqueue", items, (own) => this.insert(own, insert));
+    const keys = await inTransaction(tx, isImmediate, (insert) => {
+      const send = (items: readonly Item[]) => this.insert(items, insert);
+      if (isImmediate) return send(prepared as Item[]);
+      return Promise.all(prepared).then((items) => intercept(extensions, "enqueue", items, send));
     });
     return kinds.map((kind, i) => new ClientOutboxHandle(this.owner, kind, keys[i] as string));
   }
