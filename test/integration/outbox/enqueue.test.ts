@@ -243,8 +243,7 @@ describe("enqueue with tx", needsPostgres, () => {
     const payload = z.object({ n: z.number(), id: z.string().default(() => crypto.randomUUID()) });
     const task = defineTask({ name: "q", payload, options: { idempotencyKey: "k" } });
     const codec = aesGcmCodec({ keys: [Buffer.alloc(32, 1).toString("base64")] });
-    const logger = { debug() {}, info() {}, warn() {}, error() {} };
-    const { pool, server, tasks } = await withKit(t, { codec, logger });
+    const { pool, server, tasks } = await withKit(t, { codec });
     await tasks.enqueue(task, { n: 1 });
     await inTransaction(pool, (tx) =>
       tasks.enqueueMany([task.with({ n: 1 }), task.with({ n: 2 })], { tx }),
