@@ -451,3 +451,24 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "4 moves of shards are planned, but none has run for an hour"
+
+  - name: a relay falls behind, and then refuses rows
+    interval: 1m
+    input_series:
+      - { series: 'quorumq_outbox_lag_seconds{job="shop"}', values: "0+60x10" }
+      - { series: 'quorumq_outbox_refused_rows{job="shop"}', values: "0x5 2x5" }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: QuorumQOutboxLag }
+      - { eval_time: 3m, alertname: QuorumQOutboxRefused }
+      - eval_time: 8m
+        alertname: QuorumQOutboxLag
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations:
+              summary: "shop: committed tasks are waiting in the outbox"
+      - eval_time: 8m
+        alertname: QuorumQOutboxRefused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop }
+            exp_annotations:
+              summary: "shop: 2 rows of the outbox were refused"

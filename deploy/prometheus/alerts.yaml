@@ -224,6 +224,19 @@ groups:
         annotations:
           summary: "{{ $labels.about }}: the TLS certificate is about to expire"
 
+      - alert: QuorumQOutboxLag
+        expr: max by (job) (quorumq_outbox_lag_seconds) > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: committed tasks are waiting in the outbox"
+
+      - alert: QuorumQOutboxRefused
+        expr: max by (job) (quorumq_outbox_refused_rows) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} rows of the outbox were refused"
+
       - alert: QuorumQHealthWarning
         expr: >-
           max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|diverged_replica|unlisted_store|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|full_quota|undelivered_settings|blocked_keys|dead_node|stuck_move"}) > 0

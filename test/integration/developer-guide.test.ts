@@ -23,6 +23,7 @@ import { after, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { installPackages } from "./installed-packages.ts";
+import { needsPostgres, startPostgres } from "./postgres.ts";
 import { entry, makeDirectory, startServer } from "./process.ts";
 import { until } from "./shard-processes.ts";
 
@@ -47,8 +48,9 @@ function createProject(): void {
     assert.equal(version, isOwn ? own.version : own.devDependencies[name], name);
     if (!isOwn) symlinkSync(join(root, "node_modules", name), join(project, "node_modules", name));
   }
-  // Only the guide uses this package.
-  symlinkSync(join(root, "node_modules/bullmq"), join(project, "node_modules/bullmq"));
+  // Only the guide uses these packages.
+  for (const name of ["bullmq", "pg", "@types/pg"])
+    symlinkSync(join(root, "node_modules", name), join(project, "node_modules", name));
   for (const name of ["package.json", "tsconfig.json"])
     cpSync(join(example, name), join(project, name));
   cpSync(example, join(project, "shop"), {
@@ -88,8 +90,12 @@ const npx = `npx() {
 trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
 `;
 
+/** Set for the page about the outbox. */
+let databaseUrl = "";
+
 function environmentOf(url: string) {
-  return { PATH: process.env["PATH"] ?? "", NO_COLOR: "1", QUORUMQ_URL: url };
+  const PATH = process.env["PATH"] ?? "";
+  return { PATH, NO_COLOR: "1", QUORUMQ_URL: url, DATABASE_URL: databaseUrl };
 }
 
 async function runShell(script: string, cwd: string, url = ""): Promise<string> {
@@ -118,6 +124,7 @@ async function runSession(text: string, folder: string, url: string): Promise<vo
 
 /** Its commands need Redis, so bullmq/import.test.ts and bullmq/switch.test.ts run them. */
 const importPage = "bullmq-import.md";
+const outboxPage = "outbox.md";
 
 createProject();
 const pages = readdirSync(guide).map((page) => ({ page, folder: writeFiles(page) }));
@@ -127,14 +134,21 @@ test("the guide and the example service compile", async () => {
 });
 
 for (const { page, folder } of pages) {
-  test(`${page} prints what it shows`, async (t) => {
+  test(`${page} prints what it shows`, page === outboxPage ? needsPostgres : {}, async (t) => {
     const url = await startNode(t, folder);
+    if (page === outboxPage) {
+      const postgres = await startPostgres();
+      t.after(() => postgres.stop());
+      databaseUrl = postgres.url();
+    }
     for (const name of readdirSync(folder).filter((name) => name.endsWith(".ts"))) {
       const text = readFileSync(join(folder, name), "utf8");
       writeFileSync(join(folder, name), text.replaceAll("http://localhost:8080", url));
     }
     for (const { language, text } of blocksOf(join(guide, page))) {
       if (language === "console") await runSession(text, folder, url);
+      else if (language === "sql")
+        await runShell(`psql "$DATABASE_URL" <<'END'\n${text}END`, folder);
       // The project and the node stand for these commands.
       else if (language !== "ts" && page !== importPage)
         assert.equal(text, "npm install zod tsx vitest\nnpx quorumq serve\n");

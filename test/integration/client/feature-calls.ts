@@ -109,6 +109,7 @@ async function callQueues({ queues, limits, definitions, webhooks }: Client): Pr
   await queues.retry("a", { states: ["completed"], from: 0, to: new Date() });
   await queues.purge("a", { states: ["ready"] });
   assert.deepEqual((await queues.listBlockedKeys("q")).items, []);
+  assert.equal((await queues.getRules("q")).retainsByCount, false);
   await queues.set("line", { singleShard: true });
   assert.deepEqual((await queues.listTasks("line", { section: "ready" })).items, []);
   assert.equal(await queues.countTasks("line", { section: "delayed", before: new Date() }), 0);
