@@ -102,7 +102,7 @@ const layers = {
 const adapters = {
   "server/auth/sign-in.ts": ["oauth4webapi"],
   "cli/commands/certs.ts": ["@peculiar/x509", "reflect-metadata"],
-  "cli/commands/relay.ts": ["pg"],
+  "(cli/commands/relay|testing/remote).ts": ["pg"],
   "cli/commands/top.ts": ["log-update"],
   "cli/import/redis.ts": ["ioredis"],
   "cli/output.ts": ["cli-table3"],

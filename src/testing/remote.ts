@@ -6,31 +6,59 @@
  * then asks for the next instant.
  */
 import { createInterface } from "node:readline";
+import type { Pool } from "pg";
 import { asQuorumQError } from "../clients/typescript/error-text.ts";
 import { type InProcessServer, startInProcessServer } from "./in-process-server.ts";
 import { invalidOption, type TestServerOptions } from "./options.ts";
 
+type StartOptions = Pick<TestServerOptions, "startAt" | "settings">;
+
 type Request =
-  | ({ readonly kind: "start" } & Pick<TestServerOptions, "startAt" | "settings">)
+  /** `outbox` is the URL of a PostgreSQL database. */
+  | ({ readonly kind: "start"; readonly outbox?: string | null } & StartOptions)
+  /** Creates the tasks of the outbox's committed rows. */
+  | { readonly kind: "relay" }
   /** Moves to the next instant at which something is due, but not beyond `endMs`. */
   | { readonly kind: "move"; readonly endMs: number }
   | { readonly kind: "close" };
 
+/** Rows that an earlier test has left would become tasks of this one. */
+const emptyOutbox = ["outbox", "outbox_deferred", "outbox_claims"]
+  .map((table) => `DELETE FROM quorumq.${table};`)
+  .join("");
+
+async function openPool(connectionString: string): Promise<Pool> {
+  const { default: pg } = await import("pg");
+  // The next statement reports a lost connection.
+  return new pg.Pool({ connectionString, max: 2 }).on("error", () => undefined);
+}
+
 export async function runRemoteControl(): Promise<void> {
   let server: InProcessServer | undefined;
+  let pool: Pool | undefined;
+
+  async function close(): Promise<void> {
+    const [ownServer, ownPool] = [server, pool];
+    server = pool = undefined;
+    await ownServer?.close();
+    await ownPool?.end();
+  }
 
   async function respond(request: Request): Promise<object> {
-    if (request.kind === "move") {
+    if (request.kind === "move" || request.kind === "relay") {
       if (server === undefined) throw invalidOption("kind", "no server has been started");
+      if (request.kind === "relay") return server.advance(0).then(() => ({}));
       const { clock, node } = server;
       const dueMs = clock.wallMs() + Math.max(Math.ceil(node.dueInMs), 1);
       await server.advanceTo(Math.min(dueMs, request.endMs));
       return { nowMs: clock.wallMs(), queued: node.countQueued() };
     }
-    await server?.close();
-    server = undefined;
+    await close();
     if (request.kind === "close") return {};
-    server = await startInProcessServer({ startAt: request.startAt, settings: request.settings });
+    const { startAt, settings, outbox } = request;
+    pool = outbox ? await openPool(outbox) : undefined;
+    server = await startInProcessServer({ startAt, settings, outbox: pool });
+    await pool?.query(emptyOutbox);
     return { url: server.url };
   }
 
@@ -41,5 +69,5 @@ export async function runRemoteControl(): Promise<void> {
     });
     process.stdout.write(`${JSON.stringify(response)}\n`);
   }
-  await server?.close();
+  await close();
 }
