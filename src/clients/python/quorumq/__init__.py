@@ -21,6 +21,7 @@ from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import Tls
 from ._limits import AsyncLimits, Limit, LimitKey, Limits
 from ._options import Duration, EnqueueOptions, RunOptions, StepDuration, WorkerOptions
+from ._outbox_handles import AsyncOutboxHandle, OutboxHandle
 from ._output import OutputChunk
 from ._pipeline import EnqueueCall, Middleware
 from ._published import AsyncDefinitions, Definition, Definitions, PublishedDefinition
@@ -73,6 +74,7 @@ __all__ = [
     "AsyncContext",
     "AsyncDefinitions",
     "AsyncLimits",
+    "AsyncOutboxHandle",
     "AsyncQueues",
     "AsyncRound",
     "AsyncSchedules",
@@ -117,6 +119,7 @@ __all__ = [
     "LoopResult",
     "Middleware",
     "NewTask",
+    "OutboxHandle",
     "Outcome",
     "OutputChunk",
     "PostponeTask",

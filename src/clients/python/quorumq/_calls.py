@@ -268,6 +268,16 @@ async def get(transport: Transport, task_id: str) -> Task:
     return parse_task(await transport.request(Request("GET", task_path(task_id))))
 
 
+async def find(transport: Transport, idempotency_key: str, queue: str) -> Json | None:
+    try:
+        record: Json = await transport.request(Request("GET", _key_path(idempotency_key, queue)))
+    except QuorumQError as error:
+        if error.code != "not_found":
+            raise
+        return None
+    return record
+
+
 async def update(
     transport: Transport, task_id: str, payload: object, attributes: Json | None
 ) -> Task:

@@ -3,7 +3,7 @@
 import ssl
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
-from typing import Any, overload
+from typing import Any, TypeAlias, overload
 
 from typing_extensions import Self, Unpack
 
@@ -18,6 +18,8 @@ from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import AsyncIO, BlockingIO, Tls, run_blocking
 from ._limits import AsyncLimits, Limits
 from ._options import Duration, EnqueueOptions, WorkerOptions
+from ._outbox import NO_TX, write
+from ._outbox_handles import AsyncOutboxHandle, OutboxHandle
 from ._pipeline import Middleware, Pipeline
 from ._published import AsyncDefinitions, Definitions
 from ._queues import AsyncQueues, Queues
@@ -26,6 +28,8 @@ from ._schedules import AsyncSchedules, Schedules
 from ._transport import Transport
 from ._worker import AsyncWorker, Worker, handlers_of
 from ._workflows import AsyncWorkflows, Workflows
+
+_NewTasks: TypeAlias = Iterable[NewTask[R] | Mapping[str, Any]]
 
 
 class Tasks:
@@ -42,23 +46,66 @@ class Tasks:
     def enqueue(
         self, task: str, payload: object, **options: Unpack[EnqueueOptions]
     ) -> TaskHandle[Any]: ...
+    @overload
     def enqueue(
-        self, task: str | TaskDefinition[Any, Any], payload: Any, **options: Unpack[EnqueueOptions]
-    ) -> TaskHandle[Any]:
-        """Creates a task of a definition or queue, at most once. It is durable on return."""
+        self,
+        task: TaskDefinition[P, R],
+        payload: P,
+        *,
+        tx: object,
+        **options: Unpack[EnqueueOptions],
+    ) -> OutboxHandle[R]: ...
+    @overload
+    def enqueue(
+        self, task: str, payload: object, *, tx: object, **options: Unpack[EnqueueOptions]
+    ) -> OutboxHandle[Any]: ...
+    def enqueue(
+        self,
+        task: str | TaskDefinition[Any, Any],
+        payload: Any,
+        *,
+        tx: object = NO_TX,
+        **options: Unpack[EnqueueOptions],
+    ) -> Any:
+        """Creates a task of a definition or queue, at most once. It is durable on return.
+
+        With `tx`, a connection or session of psycopg, SQLAlchemy or Django, it writes a row in that
+        PostgreSQL transaction instead. A relay creates the task after the commit.
+        """
         new = definition_of(task).with_(payload, **options)
+        if tx is not NO_TX:
+            return (self.enqueue_many([new], tx=tx))[0]
         return TaskHandle(self._transport, run_blocking(_calls.enqueue(self._transport, new)))
 
-    def enqueue_many(self, tasks: Iterable[NewTask[R] | Mapping[str, Any]]) -> list[TaskHandle[R]]:
+    @overload
+    def enqueue_many(self, tasks: _NewTasks[R]) -> list[TaskHandle[R]]: ...
+    @overload
+    def enqueue_many(self, tasks: _NewTasks[R], *, tx: object) -> list[OutboxHandle[R]]: ...
+    def enqueue_many(self, tasks: Any, *, tx: object = NO_TX) -> Any:
         """Creates any number of tasks, each from `with_` or a dict with queue, payload and options.
 
-        Returns their handles in order. Raises BulkError if some were not created.
+        Returns their handles in order. Raises BulkError if some were not created. With `tx`, one
+        statement writes all of them or none.
         """
-        results = run_blocking(_calls.enqueue_many(self._transport, list(tasks)))
+        items = list(tasks)
+        if tx is not NO_TX:
+            written = run_blocking(write(self._transport, tx, items))
+            return [OutboxHandle(self._transport, *one) for one in written]
+        results = run_blocking(_calls.enqueue_many(self._transport, items))
         return handles_of(TaskHandle, self._transport, results)
 
-    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]:
+    @overload
+    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]: ...
+    @overload
+    def handle(
+        self, task: str | TaskDefinition[Any, R], *, idempotency_key: str
+    ) -> OutboxHandle[R]: ...
+    def handle(self, task: Any, task_id: Any = None, *, idempotency_key: Any = None) -> Any:
         """Returns the handle of a known task, without a request."""
+        if (task_id is None) == (idempotency_key is None):
+            raise TypeError("specify either a task id or idempotency_key")
+        if task_id is None:
+            return OutboxHandle(self._transport, definition_of(task), idempotency_key)
         return TaskHandle(self._transport, known_task(task, task_id))
 
     def get(self, task_id: str) -> Task:
@@ -141,22 +188,59 @@ class AsyncTasks:
     async def enqueue(
         self, task: str, payload: object, **options: Unpack[EnqueueOptions]
     ) -> AsyncTaskHandle[Any]: ...
+    @overload
     async def enqueue(
-        self, task: str | TaskDefinition[Any, Any], payload: Any, **options: Unpack[EnqueueOptions]
-    ) -> AsyncTaskHandle[Any]:
+        self,
+        task: TaskDefinition[P, R],
+        payload: P,
+        *,
+        tx: object,
+        **options: Unpack[EnqueueOptions],
+    ) -> AsyncOutboxHandle[R]: ...
+    @overload
+    async def enqueue(
+        self, task: str, payload: object, *, tx: object, **options: Unpack[EnqueueOptions]
+    ) -> AsyncOutboxHandle[Any]: ...
+    async def enqueue(
+        self,
+        task: str | TaskDefinition[Any, Any],
+        payload: Any,
+        *,
+        tx: object = NO_TX,
+        **options: Unpack[EnqueueOptions],
+    ) -> Any:
         new = definition_of(task).with_(payload, **options)
+        if tx is not NO_TX:
+            return (await self.enqueue_many([new], tx=tx))[0]
         return AsyncTaskHandle(self._transport, await _calls.enqueue(self._transport, new))
 
+    @overload
     async def enqueue_many(
-        self,
-        tasks: Iterable[NewTask[R] | Mapping[str, Any]]
-        | AsyncIterable[NewTask[R] | Mapping[str, Any]],
-    ) -> list[AsyncTaskHandle[R]]:
+        self, tasks: _NewTasks[R] | AsyncIterable[NewTask[R] | Mapping[str, Any]]
+    ) -> list[AsyncTaskHandle[R]]: ...
+    @overload
+    async def enqueue_many(
+        self, tasks: _NewTasks[R] | AsyncIterable[NewTask[R] | Mapping[str, Any]], *, tx: object
+    ) -> list[AsyncOutboxHandle[R]]: ...
+    async def enqueue_many(self, tasks: Any, *, tx: object = NO_TX) -> Any:
         items = [one async for one in tasks] if isinstance(tasks, AsyncIterable) else list(tasks)
+        if tx is not NO_TX:
+            written = await write(self._transport, tx, items)
+            return [AsyncOutboxHandle(self._transport, *one) for one in written]
         results = await _calls.enqueue_many(self._transport, items)
         return handles_of(AsyncTaskHandle, self._transport, results)
 
-    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]:
+    @overload
+    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]: ...
+    @overload
+    def handle(
+        self, task: str | TaskDefinition[Any, R], *, idempotency_key: str
+    ) -> AsyncOutboxHandle[R]: ...
+    def handle(self, task: Any, task_id: Any = None, *, idempotency_key: Any = None) -> Any:
+        if (task_id is None) == (idempotency_key is None):
+            raise TypeError("specify either a task id or idempotency_key")
+        if task_id is None:
+            return AsyncOutboxHandle(self._transport, definition_of(task), idempotency_key)
         return AsyncTaskHandle(self._transport, known_task(task, task_id))
 
     async def get(self, task_id: str) -> Task:

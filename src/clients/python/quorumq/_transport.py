@@ -162,12 +162,15 @@ class Transport:
             await self.io.sleep(delay)
         return None
 
+    def check_open(self) -> None:
+        if self._is_closed:
+            raise QuorumQError("closed", "the client is closed")
+
     async def attempt(self, request: Request, deadline: float, failures: int) -> Any:
         """Sends a request to the current node. After a failure, chooses the node for the next."""
         cluster = self.cluster
         async with nullcontext() if request.wait_seconds else self.io.slot():
-            if self._is_closed:
-                raise QuorumQError("closed", "the client is closed")
+            self.check_open()
             node = cluster.current
             if (server := _kit.current) is not None:
                 node = Node(server.url, is_configured=False, verified_at=math.inf)

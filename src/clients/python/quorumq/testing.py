@@ -44,14 +44,18 @@ class ServerProcess:
             command = [found]
         pipe = subprocess.PIPE
         self._process = subprocess.Popen([*command, "serve-test"], stdin=pipe, stdout=pipe)
+        self._calling = threading.Lock()
 
     def call(self, kind: str, **fields: object) -> Any:
         requests, responses = self._process.stdin, self._process.stdout
         assert requests is not None and responses is not None
-        with suppress(BrokenPipeError):
-            requests.write(json.dumps({"kind": kind, **fields}).encode() + b"\n")
-            requests.flush()
-        if not (line := responses.readline()):
+        # A handler may need the relay during a drain.
+        with self._calling:
+            with suppress(BrokenPipeError):
+                requests.write(json.dumps({"kind": kind, **fields}).encode() + b"\n")
+                requests.flush()
+            line = responses.readline()
+        if not line:
             text = f"{self._process.args!r} has ended with the code {self._process.wait()}"
             raise QuorumQError("closed", text)
         response = json.loads(line)
@@ -82,6 +86,8 @@ class TestServer:
             those needed for the tasks that were ready.
         middleware: That of `client`, and of the workers of `serve`.
         codec: Likewise.
+        outbox: The URL of a PostgreSQL database for tests. The server creates or empties its
+            outbox, and relays the committed rows whenever it drains, or a handle needs its task.
     """
 
     __test__ = False
@@ -95,11 +101,14 @@ class TestServer:
         max_chain_length: int = 1000,
         middleware: Sequence[Middleware] = (),
         codec: Codec | None = None,
+        outbox: str | None = None,
     ) -> None:
         if _kit.current is not None:
             raise RuntimeError("another test server is still open")
         start = encode_time("start_at", start_at or datetime.now(timezone.utc))
-        self.url: str = process.call("start", startAt=start, settings=settings or {})["url"]
+        started = process.call("start", startAt=start, settings=settings or {}, outbox=outbox)
+        self.url: str = started["url"]
+        self._has_outbox = bool(outbox)
         self.client = Client(self.url, middleware=middleware, codec=codec)
         self._workers = AsyncClient(self.url, middleware=middleware, codec=codec)
         self._now = parse_time(start)
@@ -189,6 +198,9 @@ class TestServer:
 
     def _adopt(self, engine: Engine) -> None:
         self._engines.append(engine)
+
+    def _relay(self) -> None:
+        self._process.call("relay")
 
     def _drain_for_result(self) -> bool:
         """Returns False to a handler that waits for a result: it is part of a drain already."""
