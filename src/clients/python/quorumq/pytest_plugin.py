@@ -1,6 +1,8 @@
 """The fixture `quorumq_server`. pytest loads this module through the package's entry point."""
 
+import sys
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -24,10 +26,27 @@ def quorumq_process(pytestconfig: pytest.Config) -> Iterator[ServerProcess]:
 
 
 @pytest.fixture
+def quorumq_outbox(request: pytest.FixtureRequest) -> str | None:
+    """Override it to return the URL of the PostgreSQL database that `tx` belongs to.
+
+    In a database test of pytest-django, it defaults to the `database` of the task backend.
+    """
+    has_fixture = {"db", "transactional_db", "live_server"} & set(request.fixturenames)
+    uses_database = has_fixture or request.node.get_closest_marker("django_db")
+    if not (uses_database and "quorumq.django.outbox" in sys.modules):
+        return None
+    from .django.outbox import databases, url_of
+
+    request.getfixturevalue("db")
+    return next(map(url_of, databases()), None)
+
+
+@pytest.fixture
 def quorumq_server(
-    request: pytest.FixtureRequest, quorumq_process: ServerProcess
+    request: pytest.FixtureRequest, quorumq_process: ServerProcess, quorumq_outbox: str | None
 ) -> Iterator[TestServer]:
     """An empty QuorumQ server, whose clock is paused until the test moves it."""
     marker = request.node.get_closest_marker("quorumq")
-    with TestServer(quorumq_process, **(marker.kwargs if marker else {})) as server:
+    options: dict[str, Any] = {"outbox": quorumq_outbox, **(marker.kwargs if marker else {})}
+    with TestServer(quorumq_process, **options) as server:
         yield server

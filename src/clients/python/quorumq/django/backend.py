@@ -2,11 +2,12 @@
 
 import traceback
 from collections.abc import Iterable
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
-from django.db import close_old_connections
+from django.db import close_old_connections, connections, transaction
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
@@ -18,6 +19,11 @@ from django.utils.module_loading import import_string
 from typing_extensions import Unpack
 
 import quorumq
+from quorumq import _calls
+from quorumq._definition import check_queue_name
+from quorumq._io import run_blocking
+from quorumq._records import parse_task, value_of
+from quorumq.django import outbox
 from quorumq.django.declared import QuorumQTask, definition_of, options_of, payload_of
 
 _STATUS_OF_STATE = {
@@ -28,12 +34,18 @@ _STATUS_OF_STATE = {
     "completed": TaskResultStatus.SUCCESSFUL,
 }
 
+# Follows the queue in the result id of a unique task, which no lookup can find.
+_UNIQUE_MARK = "~"
+
 # Django creates a backend for each thread or request. They share one client and its connections.
 _clients: dict[str, tuple[dict[str, Any], quorumq.Client]] = {}
 
 
 class QuorumQBackend(BaseTaskBackend):
-    """OPTIONS has the arguments of quorumq.Client, and `task_options` for every enqueue."""
+    """OPTIONS has the arguments of quorumq.Client, and `task_options` for every enqueue.
+
+    With `database`, an alias in DATABASES, tasks are written in that database's transaction.
+    """
 
     task_class = QuorumQTask
     supports_defer = True
@@ -42,8 +54,14 @@ class QuorumQBackend(BaseTaskBackend):
     supports_priority = True
 
     @property
+    def outbox_database(self) -> str | None:
+        alias: str | None = self.options.get("database")
+        return alias
+
+    @property
     def client(self) -> quorumq.Client:
-        options = {name: one for name, one in self.options.items() if name != "task_options"}
+        own = ("task_options", "database")
+        options = {name: one for name, one in self.options.items() if name not in own}
         if self.alias not in _clients or _clients[self.alias][0] != options:
             _clients[self.alias] = (options, quorumq.Client(**options))
         return _clients[self.alias][1]
@@ -66,20 +84,58 @@ class QuorumQBackend(BaseTaskBackend):
             run_at = timezone.make_aware(run_at)
         payload = payload_of(task, args, kwargs)
         definition = self._definition(task.queue_name)
-        handle = self.client.tasks.enqueue(definition, payload, **options_of(task), run_at=run_at)
-        result = self._new_result(task, handle.id, payload, timezone.now())
+        options = options_of(task) | {"run_at": run_at}
+        if self.outbox_database is None:
+            result_id = self.client.tasks.enqueue(definition, payload, **options).id
+        else:
+            result_id = self._write(definition, payload, options)
+        result = self._new_result(task, result_id, payload, timezone.now())
         task_enqueued.send(type(self), task_result=result)
         return result
 
+    def _write(self, definition: quorumq.TaskDefinition, payload: Any, options: Any) -> str:
+        """The server assigns the task's id later, so the payload carries that of the result."""
+        given = {**self.options.get("task_options", {}), **options}
+        result_id, key = outbox.new_id(definition.name, given.get("idempotency_key"))
+        if given.get("unique_key") is None:
+            options = options | {"idempotency_key": key}
+        else:
+            result_id = result_id.replace("/", _UNIQUE_MARK, 1)
+        tx = connections[self.outbox_database]
+        with nullcontext() if tx.in_atomic_block else transaction.atomic(tx.alias):
+            self.client.tasks.enqueue(definition, payload | {"id": result_id}, tx=tx, **options)
+        return result_id
+
+    def _find(self, result_id: str) -> quorumq.Task | outbox.Row | None:
+        queue, _, key = result_id.partition("/")
+        if _UNIQUE_MARK in queue:
+            reason = "which task holds its unique_key is decided after the commit"
+            raise TaskResultDoesNotExist(f"{result_id} has no result, because {reason}")
+        if not key:
+            return self.client.tasks.get(result_id)
+        check_queue_name(queue)
+        transport, database = self.client._transport, self.outbox_database
+        record = run_blocking(_calls.find(transport, key, queue))
+        if record is None and database is not None:
+            if row := outbox.find_row(database, queue, key):
+                fields = {"queue": queue, "payload": row.payload}
+                transport.pipeline.decode_response(fields)
+                return replace(row, payload=value_of(fields, "payload"))
+            # A relay may have created the task and deleted its row between the two lookups.
+            record = run_blocking(_calls.find(transport, key, queue))
+        return None if record is None else parse_task(record)
+
     def get_result(self, result_id: str) -> TaskResult:
         try:
-            stored = self.client.tasks.get(result_id)
+            stored = self._find(str(result_id))
         except (quorumq.QuorumQError, ValueError) as error:
-            if isinstance(error, ValueError) or error.code == "not_found":
+            if isinstance(error, ValueError) or error.code in ("not_found", "invalid_argument"):
                 raise TaskResultDoesNotExist(result_id) from error
             raise
-        if not _is_django_task(stored):
+        if stored is None or not _is_django_task(stored):
             raise TaskResultDoesNotExist(result_id)
+        if isinstance(stored, outbox.Row):
+            return self._result_of_row(result_id, stored)
         result = self._result_of(stored)
         if stored.state != "completed":
             return result
@@ -136,24 +192,38 @@ class QuorumQBackend(BaseTaskBackend):
             worker_ids=[],
         )
 
-    def _result_of(self, stored: quorumq.Task) -> TaskResult:
-        payload, history = stored.payload, stored.attempt_history
+    def _task_of(self, payload: Any, queue: str) -> Task:
         task = import_string(payload["task"])
         if not isinstance(task, Task):
             raise quorumq.FailTask(f"{payload['task']} is not a task of django.tasks")
-        task = task.using(
+        return task.using(
             priority=payload.get("priority"),
-            queue_name=stored.queue,
+            queue_name=queue,
             run_after=datetime.fromisoformat(text) if (text := payload.get("runAfter")) else None,
             backend=self.alias,
         )
+
+    def _result_of_row(self, result_id: str, row: outbox.Row) -> TaskResult:
+        task = self._task_of(row.payload, result_id.partition("/")[0])
+        result = self._new_result(task, result_id, row.payload, row.created_at)
+        if row.refusal is None:
+            return result
+        error = TaskError(exception_class_path="quorumq.QuorumQError", traceback=row.refusal)
+        return replace(result, status=TaskResultStatus.FAILED, errors=[error])
+
+    def _result_of(self, stored: quorumq.Task) -> TaskResult:
+        payload, history = stored.payload, stored.attempt_history
+        task = self._task_of(payload, stored.queue)
+        # A copy in another queue has the same payload.
+        is_own = str(payload.get("id")).replace(_UNIQUE_MARK, "/").startswith(f"{stored.queue}/")
+        result_id = payload["id"] if is_own else stored.id
         status = _STATUS_OF_STATE.get(stored.state, TaskResultStatus.FAILED)
         starts = [one.started_at for one in history]
         starts += [stored.updated_at] if stored.state == "leased" else []
         # Django counts attempts by their workers. A claim has no history, and an old one is cut.
         workers = {one.number: one.worker_id for one in history}
         result = replace(
-            self._new_result(task, stored.id, payload, stored.created_at),
+            self._new_result(task, result_id, payload, stored.created_at),
             status=status,
             started_at=min(starts, default=None),
             last_attempted_at=max(starts, default=None),
@@ -163,7 +233,7 @@ class QuorumQBackend(BaseTaskBackend):
         return replace(result, finished_at=stored.updated_at) if result.is_finished else result
 
 
-def _is_django_task(stored: quorumq.Task) -> bool:
+def _is_django_task(stored: quorumq.Task | outbox.Row) -> bool:
     return isinstance(stored.payload, dict) and {"task", "args", "kwargs"} <= stored.payload.keys()
 
 
