@@ -9,12 +9,15 @@ import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
+import pg from "pg";
 import { aesGcmCodec, createClient } from "../../../src/clients/typescript/index.ts";
+import { outboxMigration } from "../../../src/clients/typescript/outbox/format.ts";
 import { errorCodes } from "../../../src/common/base/errors.ts";
 import { program, requires } from "../../prerequisites.ts";
 import { checkInPython, pythonSeeds } from "../../programs/python.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
+import { needsPostgres, type Postgres, startPostgres } from "../postgres.ts";
 import {
   type Env,
   entry,
@@ -23,6 +26,7 @@ import {
   type Server,
   startServer,
 } from "../process.ts";
+import { outboxCases } from "./outbox-cases.ts";
 
 const here = fileURLToPath(new URL(".", import.meta.url));
 const root = join(here, "../../..");
@@ -31,7 +35,8 @@ const page = "src/docs/reference/python.md";
 const blocks = new DocumentBlocks(page);
 const directory = makeDirectory();
 const environment = join(directory.path, "venv");
-const pytest = `python -m pytest -q -p no:cacheprovider -o "quorumq_command=${process.execPath} ${entry}"`;
+const pytestWithPlugins = `python -m pytest -q -p no:cacheprovider -o "quorumq_command=${process.execPath} ${entry}"`;
+const pytest = `${pytestWithPlugins} -p no:django`;
 const timeoutMs = 300_000;
 const stepExamples = ["approval.py", "fan_out.py", "squares.py", "videos.py"];
 let server: Server;
@@ -129,6 +134,66 @@ async function checkTls(t: TestContext): Promise<void> {
   assert.equal(await run("python secure.py", cwd), "by-token\n");
 }
 
+/** Writes the project of the reference, and returns its folder. */
+async function createDjangoProject(folder: string, ...names: readonly string[]): Promise<string> {
+  const cwd = writeExamples(folder, "shop/tasks.py", ...names);
+  await run("django-admin startproject config .", cwd);
+  const settings = blocks.take("python", "# settings.py");
+  const url = "http://localhost:8080";
+  appendFileSync(join(cwd, "config/settings.py"), settings.replace(url, server.url));
+  return cwd;
+}
+
+function describeOutbox(): void {
+  let postgres: Postgres;
+  before(async () => {
+    postgres = await startPostgres();
+  });
+  after(() => postgres.stop());
+
+  test("psycopg, SQLAlchemy and the pytest fixture", async () => {
+    const cwd = join(directory.path, "outbox");
+    mkdirSync(cwd);
+    writeFileSync(join(cwd, "cases.json"), JSON.stringify(outboxCases()));
+    const env = { DATABASE_URL: postgres.url(), BOUNCER_URL: (await postgres.startBouncer())() };
+    await run(`${pytest} ${join(here, "test_outbox.py")}`, cwd, env);
+  });
+
+  test("the example runs with a relay", async (t) => {
+    const cwd = writeExamples("orders", "tasks.py", "worker.py", "orders.py");
+    const admin = new pg.Pool({ connectionString: postgres.url() });
+    await admin.query("CREATE DATABASE orders").finally(() => admin.end());
+    const pool = new pg.Pool({ connectionString: postgres.url("orders") });
+    const client = createClient(server.url);
+    t.after(async () => {
+      await client.close();
+      await pool.end();
+    });
+    await pool.query(`${outboxMigration}; CREATE TABLE orders (customer text)`);
+    await client.outbox(pool).createRelay().start();
+    const env = { DATABASE_URL: postgres.url("orders") };
+    await withWorker(launch("python worker.py", cwd), async () => {
+      assert.equal(await run("python orders.py", cwd, env), "sent to ada\n");
+    });
+  });
+
+  test("Django's task backend", needsRecentPython, async () => {
+    const cwd = await createDjangoProject("django-outbox", "shop/registration.py");
+    const { hostname: HOST, port: PORT, username: USER } = new URL(postgres.url());
+    const database = { ENGINE: "django.db.backends.postgresql", NAME: "shop", HOST, PORT, USER };
+    const databases = `DATABASES = ${JSON.stringify({ default: database })}\n`;
+    appendFileSync(join(cwd, "config/settings.py"), `\n${databases}`);
+    writeExamples("django-outbox", "config/production.py");
+    const file = join(here, "test_django_outbox.py");
+    await run(`${pytestWithPlugins} --ds config.production ${file}`, cwd);
+  });
+
+  test("Django creates the tables of `quorumq relay migrate`", () => {
+    const text = readFileSync(join(source, "quorumq/django/outbox.sql"), "utf8");
+    assert.equal(text.slice(text.indexOf("\n") + 1), `${outboxMigration};\n`);
+  });
+}
+
 describe("the Python client", requires(program("python3")), () => {
   before(async () => {
     server = await startServer(join(directory.path, "data"), { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
@@ -143,6 +208,8 @@ describe("the Python client", requires(program("python3")), () => {
 
   // These tests mostly wait, for leases and for the last claim of each worker.
   describe("with one node", { concurrency: 3 }, () => {
+    describe("the outbox", { ...needsPostgres, concurrency: 1 }, describeOutbox);
+
     for (const name of [
       "test_worker.AbortTest",
       "test_worker.AsyncTest",
@@ -246,11 +313,7 @@ describe("the Python client", requires(program("python3")), () => {
     });
 
     test("the Django recipe", needsRecentPython, async () => {
-      const cwd = writeExamples("django", "shop/tasks.py", "shop/accounts.py");
-      await run("django-admin startproject config .", cwd);
-      const settings = blocks.take("python", "# settings.py");
-      const url = "http://localhost:8080";
-      appendFileSync(join(cwd, "config/settings.py"), settings.replace(url, server.url));
+      const cwd = await createDjangoProject("django", "shop/accounts.py");
       const env = { DJANGO_SETTINGS_MODULE: "config.settings" };
       await withWorker(launch(blocks.take("sh", "quorumq_worker"), cwd), () =>
         run("python -m unittest test_django", cwd, env),
@@ -276,6 +339,7 @@ describe("the Python client", requires(program("python3")), () => {
       "invoices.py",
       "payouts.py",
       "pages.py",
+      "orders.py",
       ...stepExamples,
     ];
     const examples = writeExamples("typed", ...names);

@@ -11,6 +11,7 @@ from quorumq import (
     Client,
     Context,
     LoopResult,
+    OutboxHandle,
     Round,
     Signal,
     TaskDefinition,
@@ -34,6 +35,9 @@ def blocking(client: Client) -> None:
     assert_type(client.tasks.enqueue("length", "a").result(), Any)
     assert_type(client.tasks.enqueue_many([length.with_("a")])[0].result(), int)
     assert_type(client.tasks.handle(words, "id").result(), list[str])
+    assert_type(client.tasks.enqueue(length, "a", tx=object()), OutboxHandle[int])
+    assert_type(client.tasks.enqueue_many([length.with_("a")], tx=object())[0].result(), int)
+    assert_type(client.tasks.handle(length, idempotency_key="k"), OutboxHandle[int])
     assert_type(define_task("a", payload=int), TaskDefinition[int, Any])
     client.tasks.enqueue(length, 7)  # type: ignore[misc]
     client.tasks.enqueue(length, "a", delay=1)  # type: ignore[call-overload]
