@@ -10,6 +10,7 @@ import {
   type TaskRecord,
   type TaskRecordOf,
 } from "../clients/typescript/index.ts";
+import { driverOf } from "../clients/typescript/outbox/drivers.ts";
 import { realWallMs } from "../clients/typescript/real-time.ts";
 import {
   type ClientEffects,
@@ -130,9 +131,16 @@ export class InProcessServer {
     for (const [name, settings] of Object.entries(this.options.queues ?? {}))
       await this.client.queues.set(name, settings);
     if (this.worker) await this.client.definitions.publish(this.options.tasks ?? []);
-    const outbox = this.options.outbox && this.client.outbox(this.options.outbox);
-    await outbox?.migrate();
-    await outbox?.createRelay().start();
+    if (this.options.outbox) await this.openOutbox(this.options.outbox);
+  }
+
+  private async openOutbox(db: object): Promise<void> {
+    const outbox = this.client.outbox(db);
+    await outbox.migrate();
+    // Rows that an earlier test has left would become tasks of this one.
+    for (const table of ["outbox", "outbox_deferred", "outbox_claims"])
+      await driverOf(db, "outbox").query(`DELETE FROM quorumq.${table}`, []);
+    await outbox.createRelay().start();
   }
 
   private linkFor(send: TestServerLink["send"]): TestServerLink {
@@ -179,6 +187,7 @@ export class InProcessServer {
     const { state } = checkOptions<EnqueuedFilter>(filter, new Set(["state"]));
     const queue = typeof task === "object" ? task.name : task;
     const found: TaskRecord[] = [];
+    await this.driver.relays.flush();
     for await (const one of this.workerClient.tasks.list({ queue, state })) found.push(one);
     return found as TaskRecordOf<unknown>[];
   }

@@ -39,7 +39,7 @@ export interface TestServerOptions {
   /** Their codec. */
   readonly codec?: ClientOptions["codec"];
   /**
-   * A pool of a PostgreSQL database. The server creates its outbox if necessary, and relays the committed
+   * A pool of a PostgreSQL database. The server creates or empties its outbox, and relays the committed
    * rows whenever it drains, or a handle needs its task.
    */
   readonly outbox?: Database | undefined;

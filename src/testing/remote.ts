@@ -22,11 +22,6 @@ type Request =
   | { readonly kind: "move"; readonly endMs: number }
   | { readonly kind: "close" };
 
-/** Rows that an earlier test has left would become tasks of this one. */
-const emptyOutbox = ["outbox", "outbox_deferred", "outbox_claims"]
-  .map((table) => `DELETE FROM quorumq.${table};`)
-  .join("");
-
 async function openPool(connectionString: string): Promise<Pool> {
   const { default: pg } = await import("pg");
   // The next statement reports a lost connection.
@@ -58,7 +53,6 @@ export async function runRemoteControl(): Promise<void> {
     const { startAt, settings, outbox } = request;
     pool = outbox ? await openPool(outbox) : undefined;
     server = await startInProcessServer({ startAt, settings, outbox: pool });
-    await pool?.query(emptyOutbox);
     return { url: server.url };
   }
 

@@ -122,7 +122,7 @@ function changeRefused(method: "retry" | "discard", done: string): Action {
   return async (outbox, { output }, { id, all = false }) => {
     if ((id !== undefined) === all) throw usageError("give either --id or --all");
     const count = await outbox[method](id ?? "all");
-    if (count === 0 && !all) throw new QuorumQError("not_found", "--id: no such row is refused");
+    if (count === 0 && !all) throw new QuorumQError("not_found", "--id: no such row has failed");
     output.print({ [done]: count }, () => [`${count} rows ${done}`]);
   };
 }

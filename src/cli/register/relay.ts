@@ -41,7 +41,7 @@ export function registerRelay({ program, act }: Registry): void {
   command("status", "print the counts, the lag, and the rows that have failed");
   for (const one of [
     command("retry", "send refused rows again"),
-    command("discard", "delete refused rows, so that their ordered keys continue"),
+    command("discard", "delete failed rows, so that their ordered keys continue"),
   ]) {
     one.option("--id <id>", "the row's id; comma-separated or repeated", appendList);
     one.option("--all", "all refused rows");

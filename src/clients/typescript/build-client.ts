@@ -199,7 +199,10 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     return { log: connection.settings.logger, ...options, ...http };
   };
   const enqueueDeps = { ...owner, producer, ensureOrdered: createOrderCheck(connection) };
-  const creation = createTaskCreation(enqueueDeps, new OutboxWriter(owner, tracing));
+  const creation = createTaskCreation(
+    enqueueDeps,
+    new OutboxWriter(owner, tracing, connection.http),
+  );
   const client: Client = {
     tasks: { ...creation, ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),

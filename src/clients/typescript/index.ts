@@ -91,7 +91,7 @@ export type { Database } from "./outbox/drivers.ts";
 export { outboxMigration } from "./outbox/format.ts";
 export type { OutboxHandle } from "./outbox/handle.ts";
 export type { FailedRow, Outbox, OutboxStatus } from "./outbox/outbox.ts";
-export type { Relay, RelayOptions } from "./outbox/relay.ts";
+export type { OutboxRelay, RelayOptions } from "./outbox/relay.ts";
 export type { EncodedOptions } from "./producer/create-input.ts";
 export {
   createProducerStream,
@@ -111,6 +111,7 @@ export type {
   HandleOf,
   InTransaction,
   OutboxResult,
+  PlainOptions,
   TaskCreation,
 } from "./tasks/enqueue.ts";
 export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";

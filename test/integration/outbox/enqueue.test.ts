@@ -98,6 +98,9 @@ describe("enqueue with tx", needsPostgres, () => {
       const { library, column } = await setUp(t);
       await library.transaction((tx) => offline.tasks.enqueue("q", 1, { tx }));
       await assert.rejects(offline.tasks.enqueue("q", 2, { tx: library.pool }), notOpen);
+      await library.transaction(async (tx) =>
+        assert.throws(() => offline.outbox(tx).createRelay(), /must be a pool/),
+      );
       let ended = {};
       const failing = library.transaction(async (tx, sql) => {
         ended = tx;
@@ -146,6 +149,21 @@ describe("enqueue with tx", needsPostgres, () => {
       await assert.rejects(late, notOpen);
     });
     assert.deepEqual(await column(payloads), []);
+  });
+
+  test("a call that outlives its savepoint is refused", async (t) => {
+    const { pool, column } = await createDatabase(postgres);
+    t.after(() => pool.end());
+    const { slow, release } = slowTask();
+    await inTransaction(pool, async (tx) => {
+      await tx.query("SAVEPOINT inner_work");
+      const late = offline.tasks.enqueue(slow, 1, { tx });
+      await tx.query("ROLLBACK TO inner_work");
+      const next = offline.tasks.enqueue("q", 2, { tx });
+      release();
+      await Promise.all([assert.rejects(late, notOpen), next]);
+    });
+    assert.deepEqual(await column(payloads), [2]);
   });
 
   test("a role needs only to insert; without that, or read-only, the transaction stays usable", async (t) => {
@@ -206,7 +224,7 @@ describe("enqueue with tx", needsPostgres, () => {
   });
 
   test("a task has the same fields as one of a plain enqueue", async (t) => {
-    const { pool, server, tasks } = await withKit(t, {
+    const { pool, tasks } = await withKit(t, {
       codec: aesGcmCodec({ keys: [Buffer.alloc(32, 1).toString("base64")] }),
       middleware: [
         {
@@ -217,7 +235,6 @@ describe("enqueue with tx", needsPostgres, () => {
         },
       ],
     });
-    const { id: batchId } = await server.client.batches.create({});
     const task = defineTask({ name: "q", options: { maxAttempts: 7, backoffSeconds: "1m" } });
     const options = {
       priority: 3,
@@ -228,7 +245,6 @@ describe("enqueue with tx", needsPostgres, () => {
       timeLimitSeconds: 9,
       attributes: { b: "\0" },
       traceParent: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
-      batchId,
     } as const;
     const plain = await (await tasks.enqueue(task, { secret: 1 }, options)).get();
     const handle = await inTransaction(pool, (tx) =>
@@ -245,15 +261,47 @@ describe("enqueue with tx", needsPostgres, () => {
     const codec = aesGcmCodec({ keys: [Buffer.alloc(32, 1).toString("base64")] });
     const { pool, server, tasks } = await withKit(t, { codec });
     await tasks.enqueue(task, { n: 1 });
-    await inTransaction(pool, (tx) =>
+    const [same, other] = await inTransaction(pool, (tx) =>
       tasks.enqueueMany([task.with({ n: 1 }), task.with({ n: 2 })], { tx }),
     );
-    await server.drain();
-    const failed = await server.client.outbox(pool).listFailed();
-    assert.deepEqual(
-      failed.map(({ id, error }) => [id, error.split(":")[0]]),
-      [["2", "idempotency_conflict"]],
-    );
+    await assert.rejects(server.drain(), /row 2 was refused: idempotency_conflict/);
+    assert.equal((await server.client.outbox(pool).listFailed()).length, 1);
+    await assert.rejects(async () => other?.handle.cancel(), { code: "idempotency_conflict" });
+    assert.equal((await same?.handle.get())?.state, "ready");
+  });
+
+  test("what the server would refuse, or could not report, is refused before the commit", async (t) => {
+    const { pool, tasks, column } = await withKit(t);
+    const large = "x".repeat(2 ** 20);
+    await inTransaction(pool, async (tx) => {
+      await assert.rejects(tasks.enqueue("q", large, { tx }), /over 1048576 bytes/);
+      await assert.rejects(tasks.enqueue("q", 1, { tx, batchId: "b" }), { field: "batchId" });
+      const rejecting = tasks.enqueue("q", 1, { tx, uniqueKey: "u", onDuplicate: "reject" });
+      await assert.rejects(rejecting, { field: "onDuplicate" });
+      await assert.rejects(tasks.enqueue("q", 1, { tx, timeoutMs: 1 } as never), /timeoutMs/);
+      await offline.tasks.enqueue("q", large, { tx });
+    });
+    assert.deepEqual(await column(payloads), [large]);
+  });
+
+  test("a plain enqueue that may overtake the outbox causes a warning", async (t) => {
+    const { pool, tasks } = await withKit(t);
+    const task = defineTask({ name: "q", queue: { ordered: true }, options: { fairnessKey: "k" } });
+    await inTransaction(pool, (tx) => tasks.enqueue(task, 1, { tx }));
+    const warning = once(process, "warning");
+    await tasks.enqueue(task, 2);
+    assert.match((await warning)[0].message, /overtakes/);
+  });
+
+  test("the outbox works after its tables have been truncated", async (t) => {
+    const { pool, server, tasks } = await withKit(t);
+    for (const tables of ["outbox", "outbox, quorumq.outbox_claims, quorumq.outbox_counters"]) {
+      await pool.query("INSERT INTO quorumq.outbox (queue, payload) VALUES ('no queue', '1')");
+      await assert.rejects(server.drain(), /row \d was refused/);
+      await pool.query(`TRUNCATE quorumq.${tables} RESTART IDENTITY`);
+    }
+    await inTransaction(pool, (tx) => tasks.enqueue("q", 1, { tx }));
+    assert.equal((await server.enqueued()).length, 1);
   });
 
   test("the kit runs the tasks that a test and its handlers commit", async (t) => {

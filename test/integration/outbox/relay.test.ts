@@ -126,8 +126,18 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     const worker = connect().createWorker({ handler: () => undefined, outbox: pool });
     await assert.rejects(worker.start(), /quorumq relay migrate/);
     await Promise.all([outbox.migrate(), outbox.migrate()]);
-    await pool.query("UPDATE quorumq.outbox_state SET format = 2");
+    await pool.query(
+      "CREATE OR REPLACE VIEW quorumq.outbox_format AS SELECT 2 AS format, NULL::uuid AS id",
+    );
     await assert.rejects(startRelay(), /has the format 2/);
+  });
+
+  test("can be started again while it stops", async (t) => {
+    const { queue, startRelay, insert, drained } = await setUp(t);
+    const relay = await startRelay();
+    await Promise.all([relay.stop(), relay.start()]);
+    await insert(queue, 1);
+    await drained();
   });
 
   test("does not skip a transaction that commits late", async (t) => {
@@ -146,8 +156,9 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     ]);
   });
 
-  test("stores bytes and large payloads unchanged, and counts a delay from the insert", async (t) => {
-    const { pool, queue, startRelay, drained } = await setUp(t);
+  test("stores bytes and large payloads unchanged, and counts times from the insert", async (t) => {
+    const db = await setUp(t);
+    const { pool, queue, startRelay, drained } = db;
     const large = Array.from({ length: 20 }, () => ({ queue, payload: "x".repeat(1_000_000) }));
     const [bytes, delayed] = await inTransaction(pool, async (tx) => {
       await admin.tasks.enqueueMany(large, { tx });
@@ -156,12 +167,17 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
         await admin.tasks.enqueue(queue, 1, { tx, delaySeconds: "1h" }),
       ];
     });
+    for (const startWithinSeconds of ["59m", "61m"])
+      await db.insert(`${queue}-urgent`, 1, { startWithinSeconds });
     await pool.query("UPDATE quorumq.outbox SET created_at = now() - interval '1 hour'");
     await startRelay();
     await drained();
     assert.equal((await bytes.get()).payloadBase64, "AP8=");
     assert.equal((await delayed.get()).state, "ready");
     assert.equal((await admin.queues.get(queue)).ready, 22);
+    const limits = (await tasksOf(`${queue}-urgent`)).map((task) => task.startWithinSeconds ?? 0);
+    assert.ok(limits.length === 1 && limits.every((seconds) => seconds <= 60), String(limits));
+    assert.ok(db.errors.some(({ message }) => message.includes("has expired")));
   });
 
   test("sets invalid rows aside, and they hold up only their own ordered keys", async (t) => {
@@ -184,14 +200,15 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     await insert("no queue", 1);
     await insert(plain, null, { fairnessKey: "a" });
     await insert(plain, "x".repeat(2 ** 21), { fairnessKey: "a" });
+    await insert(plain, "x".repeat(2 ** 24));
     await insert(plain, "valid", { fairnessKey: "a" });
     await insert(queue, "b1", { fairnessKey: "b" });
     await startRelay();
     await drained();
     await insert(queue, "a4", { fairnessKey: "a" });
     await drained();
-    assert.deepEqual(await outbox.status(), { pending: 0, lagSeconds: 0, refused: 10, held: 3 });
-    assert.equal(errors.filter(({ message }) => message.includes("was refused")).length, 10);
+    assert.deepEqual(await outbox.status(), { pending: 0, lagSeconds: 0, refused: 11, held: 3 });
+    assert.equal(errors.filter(({ message }) => message.includes("was refused")).length, 11);
     assert.match((await outbox.listFailed())[1]?.error ?? "", /^invalid_argument: delay: unknown/);
     assert.deepEqual((await complete(queue)).sort(), ["a1", "b1"]);
     assert.deepEqual(await complete(plain), ["valid"]);
@@ -200,7 +217,7 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     assert.equal(await outbox.retry(["2", "3"]), 1);
     await drained();
     assert.deepEqual(await complete(queue), ["a2", "a3", "a4"]);
-    assert.equal(await outbox.discard("all"), 9);
+    assert.equal(await outbox.discard("all"), 10);
     await drained();
     assert.deepEqual(await complete(queue), ["c2"]);
   });
@@ -221,6 +238,26 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     await admin.queues.open(queue);
     await drained();
     assert.deepEqual(await complete(queue), [1]);
+  });
+
+  test("drains a burst that exceeds the tenant's quota many times", async (t) => {
+    const { pool, connect, startRelay, drained } = await setUp(t);
+    const server = await startServer(join(directory.path, "quota"), {
+      QUORUMQ_TENANTS_TASKS: "30",
+    });
+    const client = connect({ token: undefined }, server.url);
+    t.after(() => {
+      server.signal("SIGTERM");
+      return server.ended;
+    });
+    const seen: unknown[] = [];
+    const task = defineTask({ name: "q", handler: (n) => void seen.push(n) });
+    const burst = Array.from({ length: 120 }, (_, n) => task.with(n));
+    await inTransaction(pool, (tx) => client.tasks.enqueueMany(burst, { tx }));
+    await client.createWorker({ tasks: [task] }).start();
+    await startRelay(client);
+    await drained();
+    await until("all have run", () => new Set(seen).size === burst.length);
   });
 
   test("makes the queue of an ordered definition ordered before its first task", async (t) => {
@@ -270,7 +307,12 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
           () => true,
         ),
       );
+      // The id of a unique task must not depend on what its producer has sent before.
+      await db.pool.query("UPDATE quorumq.outbox_claims SET expires_at = 'infinity'");
       await db.startRelay();
+      await db.insert(`${queue}-other`, 1, { uniqueKey: "u" });
+      await until("it is relayed", async () => (await db.outbox.status()).pending === 1);
+      await db.pool.query("UPDATE quorumq.outbox_claims SET expires_at = now()");
       await db.drained();
       assert.deepEqual([await complete(queue), await db.outbox.listFailed()], [[], []]);
     });
@@ -285,6 +327,7 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     await admin.queues.set(counted, { doneRetentionSeconds: "1d", maxCompleted: 0 });
     for (const queue of [long, short, counted]) await db.insert(queue, "gone");
     await db.insert(`${short}-kept`, "kept");
+    await db.pool.query("UPDATE quorumq.outbox SET created_at = now() - interval '2 hours'");
     await sendAndDie(db, "2 hours");
     for (const queue of [long, short, counted])
       await admin.queues.purge(queue, { states: ["ready"] });

@@ -72,7 +72,7 @@ export function outboxCases() {
   const isValid = (options: TaskOptions) => {
     try {
       encodeOptions("q", options, itemOptionNames, clock, () => new Uint8Array(0));
-      return true;
+      return options.batchId === undefined && options.onDuplicate !== "reject";
     } catch {
       return false;
     }

@@ -130,7 +130,10 @@ def test_a_row_is_decoded_and_a_refused_one_has_failed(settings, quorumq_server)
     options = backend["OPTIONS"] | {"codec": aes_gcm_codec([bytes(32)])}
     settings.TASKS = {"default": backend | {"OPTIONS": options}}
     quorumq_server.client.request("PUT", "/queues/default", {"requiresFairnessKey": True})
-    result = finished(quorumq_server, echo.enqueue("secret"))
+    result = echo.enqueue("secret")
+    with pytest.raises(QuorumQError, match="was refused"):
+        quorumq_server.drain()
+    result.refresh()
     assert (result.status, result.errors[0].exception_class) == ("FAILED", QuorumQError)
     assert echo.get_result(result.id).args == ["secret"]
 

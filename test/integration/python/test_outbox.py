@@ -222,10 +222,24 @@ def test_options_are_checked_by_the_rules_of_the_server():
             options["run_at"] = datetime.fromisoformat(options["run_at"].replace("Z", "+00:00"))
         assert accepts(1, **options) == case["isValid"], str(case)[:200]
         outcomes |= {(name, case["isValid"]) for name in options}
-    assert len(outcomes) == 2 * len(names)
+    assert len(outcomes) == 2 * len(names) - 1  # No batch id is valid.
     longest = "a" * (table["payloadBytesMax"] - 2)
     assert [accepts(one) for one in (longest, f"{longest}a", None)] == [True, False, False]
     assert not accepts(1, attributes={"rounded": 2**53 + 1})
+
+
+def test_what_the_server_would_refuse_is_reported(quorumq_server, tx):
+    tasks = quorumq_server.client.tasks
+    with pytest.raises(QuorumQError, match="may have 1048576"):
+        tasks.enqueue(echo, "a" * 2**20, tx=tx)
+    first = tasks.enqueue(echo, 1, idempotency_key="k")
+    other = tasks.enqueue(echo, 2, idempotency_key="k", tx=tx)
+    tx.commit()
+    with pytest.raises(QuorumQError, match="was refused"):
+        quorumq_server.drain()
+    with pytest.raises(QuorumQError, match="belongs to .*, with another payload"):
+        other.cancel()
+    assert first.get().state == "ready"
 
 
 def test_one_invalid_task_prevents_all_of_a_call(quorumq_server, tx):

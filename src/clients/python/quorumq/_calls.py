@@ -13,6 +13,7 @@ from ._cluster import Cluster
 from ._codec import ValueKind
 from ._definition import NewTask, Signals, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
+from ._io import logger
 from ._options import Duration, encode_json, encode_options, to_seconds
 from ._publisher import ensure_order
 from ._records import (
@@ -126,14 +127,23 @@ class _Create:
             if failure.code in ("not_found", "permission_denied"):
                 raise error from None
             raise
-        expected = fields["payload"] if pattern is None else pattern
-        if not matches(record.get("payload"), expected):
+        if not has_payload(record, self._task):
             raise error
         return self.created({"id": record["id"], "duplicate": True})
 
 
+def has_payload(record: Json, task: NewTask[Any]) -> bool:
+    """Ignores the values that the task's schema has computed."""
+    pattern = task.payload_pattern
+    return matches(record.get("payload"), task.fields["payload"] if pattern is None else pattern)
+
+
 async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
     task.check_independent()
+    if (queue := task.definition.name) in transport.ordered_outbox_queues:
+        transport.ordered_outbox_queues.discard(queue)
+        text = "a task without tx overtakes those of its key that are still in the outbox"
+        logger.warning("%s: %s; enqueue all its tasks with tx", queue, text)
     with transport.pipeline.creating("enqueue", [task.fields]) as [fields]:
         create = _Create(transport.cluster, task, fields)
         await ensure_order(transport, [task])

@@ -14,6 +14,7 @@ from ._records import Json, parse_time
 Rule: TypeAlias = tuple[str, Callable[[Any], object]]
 """What a value must be, and the test for it."""
 
+PAYLOAD_BYTES_DEFAULT = 2**20
 PAYLOAD_BYTES_MAX = 8 * 2**20
 _ATTRIBUTES_BYTES_MAX = 256 * 2**10
 
@@ -70,12 +71,13 @@ _RULES: dict[str, Rule] = {
     "webhook": _text("an http or https URL", "https?://[!-~]+", 2048),
     "traceParent": _text("printable ASCII", "[ -~]+", 256),
     "traceState": _text("printable ASCII", "[ -~]+", 512),
-    "batchId": _text("a batch's id", "[A-Za-z0-9._:-]+", 128),
+    "batchId": ("unset with tx: the batch could close before the task exists", lambda _: False),
     "tags": (f"at most 16, each {_TAG}", lambda tags: len(tags) <= 16 and all(map(_is_tag, tags))),
     "attributes": ("at most 256 KiB, with integers below 2**53", _are_attributes),
     "backoffPolicy": _choice(*get_args(BackoffPolicy)),
     "uniqueFor": _choice("waiting", "unfinished"),
-    "onDuplicate": _choice("keep", "replace", "postpone", "reject"),
+    # A call with tx cannot report a rejection.
+    "onDuplicate": _choice("keep", "replace", "postpone"),
 }
 
 

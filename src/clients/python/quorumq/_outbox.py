@@ -14,7 +14,7 @@ from typing import Any
 
 from . import _kit
 from ._calls import TaskInput, new_task_of
-from ._checks import PAYLOAD_BYTES_MAX, check_options, invalid
+from ._checks import PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_MAX, check_options, invalid
 from ._definition import NewTask, TaskDefinition
 from ._drivers import Driver, driver_of
 from ._errors import QuorumQError
@@ -22,7 +22,7 @@ from ._io import AsyncIO, logger
 from ._options import encode_json
 from ._publisher import publication
 from ._records import Json
-from ._transport import Transport
+from ._transport import Request, Transport
 
 NO_TX: Any = object()
 """The default of `tx`. None is refused, because it would enqueue outside the transaction."""
@@ -57,7 +57,7 @@ _verified: weakref.WeakSet[object] = weakref.WeakSet()
 
 async def write(
     transport: Transport, tx: object, given: Sequence[TaskInput]
-) -> list[tuple[TaskDefinition[Any, Any], str]]:
+) -> list[tuple[TaskDefinition[Any, Any], str, NewTask[Any]]]:
     """Validates all tasks, and inserts them with one statement. Returns them with their keys."""
     transport.check_open()
     tasks = [new_task_of(one) for one in given]
@@ -69,13 +69,28 @@ async def write(
         if sum(len(row["p"]) + len(row["o"]) for row in rows) > _STATEMENT_CHARS_MAX:
             rule = f"must have at most {_STATEMENT_CHARS_MAX} characters in one call with tx"
             raise invalid("tasks", rule, "payload_too_large")
+        await _check_sizes(transport, rows)
         driver = await driver_of(tx, is_async)
         if _kit.current and not _kit.current._has_outbox:
             advice = "return the database's URL from the fixture quorumq_outbox"
             raise QuorumQError("precondition_failed", f"the test server has no outbox; {advice}")
         if rows:
             await _insert(driver, {name: [row[name] for row in rows] for name in "qpo"}, is_async)
-    return [(task.definition, row["key"]) for task, row in zip(tasks, rows, strict=True)]
+    return [(task.definition, row["key"], task) for task, row in zip(tasks, rows, strict=True)]
+
+
+async def _check_sizes(transport: Transport, rows: Sequence[dict[str, str]]) -> None:
+    """Asks the server for its limit if a payload exceeds the default, for at most a second."""
+    size, queue = max(((len(row["p"].encode()), row["q"]) for row in rows), default=(0, ""))
+    if size <= PAYLOAD_BYTES_DEFAULT:
+        return
+    try:
+        rules = await transport.request(Request("GET", f"/queues/{queue}/rules"), 1)
+    except QuorumQError:
+        rules = {"payloadBytes": PAYLOAD_BYTES_MAX}
+    if size > rules["payloadBytes"]:
+        rule = f"has {size} bytes, but may have {rules['payloadBytes']}"
+        raise invalid("payload", rule, "payload_too_large")
 
 
 def _row_of(transport: Transport, task: NewTask[Any], fields: Json) -> dict[str, str]:
@@ -83,9 +98,6 @@ def _row_of(transport: Transport, task: NewTask[Any], fields: Json) -> dict[str,
     queue, payload = options.pop("queue"), encode_json(options.pop("payload"))
     if payload == b"null":
         raise invalid("payload", "must not be None; use {} for a task that needs none")
-    if len(payload) > PAYLOAD_BYTES_MAX:
-        rule = f"has {len(payload)} bytes, but may have {PAYLOAD_BYTES_MAX}"
-        raise invalid("payload", rule, "payload_too_large")
     check_options(options)
     hints: dict[str, object] = {}
     if "idempotencyKey" in options:
@@ -98,6 +110,8 @@ def _row_of(transport: Transport, task: NewTask[Any], fields: Json) -> dict[str,
     if task.definition.declaration.settings.get("ordered"):
         body = json.loads(publication(transport, "ensure", [task.definition]).body or b"")
         hints["definition"] = encode_json(body["definitions"][0]).decode()
+    if "definition" in hints or options.get("onDuplicate") == "replace":
+        transport.ordered_outbox_queues.add(queue)
     text = encode_json(options | ({"sdk": hints} if hints else {})).decode()
     return {"q": queue, "p": payload.decode(), "o": text, "key": options.get("idempotencyKey", "")}
 

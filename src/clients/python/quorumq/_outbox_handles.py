@@ -6,7 +6,8 @@ from typing import Any, Generic, NoReturn
 
 from . import _calls, _kit
 from ._calls import Created
-from ._definition import R, TaskDefinition
+from ._definition import NewTask, R, TaskDefinition
+from ._errors import QuorumQError
 from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import run_blocking
 from ._options import Duration, to_seconds
@@ -19,8 +20,16 @@ _PAUSE_SECONDS = (0.02, 0.5)
 
 
 class _OutboxHandle:
-    def __init__(self, transport: Transport, task: TaskDefinition[Any, Any], key: str) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        task: TaskDefinition[Any, Any],
+        key: str,
+        new: NewTask[Any] | None = None,
+    ) -> None:
         self._transport, self._definition = transport, task
+        # Another task may have taken the caller's key.
+        self._new = new if new and "idempotencyKey" in new.fields else None
         self._created: Created | None = None
         self.queue = task.name
         self.idempotency_key = key
@@ -45,6 +54,9 @@ class _OutboxHandle:
             await transport.io.call(server._relay)
         while self._created is None:
             if record := await _calls.find(transport, key, self.queue):
+                if self._new and not _calls.has_payload(record, self._new):
+                    text = f"the idempotency key belongs to {record['id']}, with another payload"
+                    raise QuorumQError("idempotency_conflict", text)
                 self._created = _calls.known_task(self._definition, record["id"])
             elif server or (left := deadline - time.monotonic()) <= 0:
                 causes = "its transaction has not committed, no relay runs, or its row was refused"

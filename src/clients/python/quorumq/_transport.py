@@ -132,6 +132,8 @@ class Transport:
         self.io = io
         self.ordered_queues: set[object] = set()
         """The queues that `ensure_order` has checked."""
+        self.ordered_outbox_queues: set[str] = set()
+        """The queues to which calls with `tx` have written tasks whose order matters."""
         self._is_closed = False
 
     async def close(self) -> None:

@@ -14,11 +14,13 @@ export type Database = object;
 /** A row of a result. Its columns are named with one lower-case word. */
 export type SqlRow = Readonly<Record<string, string | null>>;
 
-export interface Driver {
+export interface SqlDriver {
   /** An object that is shared only by transactions of one database and role. */
   readonly source: object;
   /** Whether the library vouches that a statement which is issued now runs in a transaction, or fails. */
   readonly isInTransaction?: boolean;
+  /** Whether it is a single connection or a transaction, as far as the library shows that. */
+  readonly isConnection: boolean;
   /** Runs one statement with the placeholders `$1`, `$2`, …. @throws the library's error */
   query(text: string, values: readonly string[]): Promise<readonly SqlRow[]>;
 }
@@ -44,7 +46,7 @@ interface Libraries {
 }
 
 /** @throws QuorumQError invalid_argument, which names `field` */
-export function driverOf(given: Database, field: string): Driver {
+export function driverOf(given: Database, field: string): SqlDriver {
   const db = Object(given) as Libraries;
   if (typeof db.$queryRawUnsafe === "function") return prisma(db);
   if (typeof db.unsafe === "function") return postgresJs(db);
@@ -59,33 +61,37 @@ export function driverOf(given: Database, field: string): Driver {
   );
 }
 
-function pg(db: Libraries): Driver {
+function pg(db: Libraries): SqlDriver {
   return {
     source: db,
+    isConnection: "processID" in db,
     // Otherwise a statement that is running or queued may end the transaction.
     isInTransaction: db.readyForQuery === true && db.getTransactionStatus?.() === "T",
     query: async (text, values) => (await db.query(text, values)).rows,
   };
 }
 
-function prisma(db: Libraries): Driver {
+function prisma(db: Libraries): SqlDriver {
   return {
     source: db._engine ?? db,
+    isConnection: Reflect.get(db, "$connect") === undefined,
     query: async (text, values) => db.$queryRawUnsafe(text, ...values),
   };
 }
 
-function postgresJs(db: Libraries): Driver {
+function postgresJs(db: Libraries): SqlDriver {
   return {
     source: db.json ?? db,
+    isConnection: "savepoint" in db,
     // The connection's own setting `prepare: false` takes precedence.
     query: async (text, values) => db.unsafe(text, values, { prepare: true }),
   };
 }
 
-function knex(db: Libraries): Driver {
+function knex(db: Libraries): SqlDriver {
   return {
     source: db.client?.config ?? db,
+    isConnection: db.isTransaction === true,
     isInTransaction: db.isTransaction === true,
     async query(text, values) {
       const positional: string[] = [];
@@ -98,9 +104,10 @@ function knex(db: Libraries): Driver {
   };
 }
 
-function kysely(db: Libraries): Driver {
+function kysely(db: Libraries): SqlDriver {
   return {
     source: db.getExecutor?.().adapter ?? db,
+    isConnection: db.isTransaction === true,
     async query(sql, parameters) {
       const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
       const compiled = { sql, parameters, query, queryId: { queryId: "quorumq" } };

@@ -6,6 +6,7 @@ import type { CallOptions } from "../http/types/common.ts";
 import { abortableSleep, defaultCallTimeoutMs } from "../retry.ts";
 import type { SignalSchemas, TaskDefinition } from "../tasks/definition.ts";
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "../tasks/handle.ts";
+import { hasPayload } from "../tasks/sender.ts";
 
 /**
  * A task that was enqueued in a database transaction. Call its methods after the commit: each first
@@ -24,9 +25,15 @@ export interface OutboxHandle<
   /**
    * Waits until a relay has created the task, and returns its ordinary handle.
    * @param options.timeoutMs - defaults to 30 s
-   * @throws QuorumQError timeout, for example after a rollback; invalid_argument for a unique task
+   * @throws QuorumQError timeout, for example after a rollback; idempotency_conflict; invalid_argument for a unique task
    */
   created(options?: CallOptions): Promise<TaskHandle<Result, Payload, Signals>>;
+}
+
+export interface OutboxKey {
+  readonly idempotencyKey: string;
+  /** The payload of a task with the caller's key, which another task may have taken. */
+  readonly payload?: unknown;
 }
 
 /** The pause between lookups grows from the first to the second value, in ms. */
@@ -37,11 +44,13 @@ export class ClientOutboxHandle implements OutboxHandle {
   readonly idempotencyKey: string;
   readonly #owner: HandleOwner;
   readonly #kind: TaskDefinition | string;
+  readonly #payload: unknown;
   #task: TaskHandle | undefined;
 
-  constructor(owner: HandleOwner, kind: TaskDefinition | string, idempotencyKey: string) {
+  constructor(owner: HandleOwner, kind: TaskDefinition | string, key: OutboxKey) {
     this.queue = typeof kind === "string" ? kind : kind.name;
-    this.idempotencyKey = idempotencyKey;
+    this.idempotencyKey = key.idempotencyKey;
+    this.#payload = key.payload;
     this.#owner = owner;
     this.#kind = kind;
   }
@@ -71,10 +80,12 @@ export class ClientOutboxHandle implements OutboxHandle {
       const options = { queue, abortSignal, timeoutMs: endMs - clock.monotonicMs() };
       try {
         if (options.timeoutMs < 0) break;
-        const { id, cluster } = await this.#owner.tasks.getByIdempotencyKey(
-          idempotencyKey,
-          options,
-        );
+        const task = await this.#owner.tasks.getByIdempotencyKey(idempotencyKey, options);
+        const { id, cluster } = task;
+        if (this.#payload !== undefined && !hasPayload(task, this.#payload)) {
+          const text = `the idempotency key belongs to the task ${id}, which has another payload`;
+          throw new QuorumQError("idempotency_conflict", text);
+        }
         return new ClientTaskHandle(this.#owner, this.#kind, { id, cluster, duplicate: false });
       } catch (error) {
         if (!(error instanceof QuorumQError && error.code === "not_found")) throw error;

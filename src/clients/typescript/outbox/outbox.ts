@@ -3,7 +3,7 @@
 import { checkList } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { outboxMigration } from "./format.ts";
-import type { Relay, RelayOptions } from "./relay.ts";
+import type { OutboxRelay, RelayOptions } from "./relay.ts";
 import type { OutboxStore } from "./store.ts";
 
 export interface OutboxStatus {
@@ -37,7 +37,7 @@ export interface Outbox {
   /** Creates the schema `quorumq` and its tables, unless they exist. See also `outboxMigration`. */
   migrate(): Promise<void>;
   /** Creates a relay. Call its `start`. Closing the client stops it. */
-  createRelay(options?: RelayOptions): Relay;
+  createRelay(options?: RelayOptions): OutboxRelay;
   /** Counts the rows. */
   status(): Promise<OutboxStatus>;
   /** Returns `status` in the Prometheus text format. */
@@ -46,17 +46,17 @@ export interface Outbox {
   listFailed(): Promise<readonly FailedRow[]>;
   /** Sends refused rows again, even if their tasks may have run. Returns their number. */
   retry(ids: readonly string[] | "all"): Promise<number>;
-  /** Deletes refused rows, so that their keys continue. Returns their number. */
+  /** Deletes failed rows by id, or all refused ones, so that their keys continue. Returns their number. */
   discard(ids: readonly string[] | "all"): Promise<number>;
 }
 
 const selectStatus = `
   WITH blocked AS (
-    SELECT order_key, min(id) AS first FROM quorumq.outbox_deferred WHERE is_refused GROUP BY 1
+    SELECT DISTINCT order_key, true AS is_held FROM quorumq.outbox_deferred WHERE is_refused
   ), states AS (
     SELECT created_at, 'pending' AS state FROM quorumq.outbox
     UNION ALL
-    SELECT created_at, CASE WHEN is_refused THEN 'refused' WHEN id > first THEN 'held' ELSE 'pending' END
+    SELECT created_at, CASE WHEN is_refused THEN 'refused' WHEN is_held THEN 'held' ELSE 'pending' END
     FROM quorumq.outbox_deferred LEFT JOIN blocked USING (order_key)
   )
   SELECT state, count(*)::text, extract(epoch FROM now() - min(created_at))::text AS age
@@ -68,10 +68,10 @@ const selectFailed = `
   FROM quorumq.outbox_deferred d WHERE error IS NOT NULL ORDER BY is_refused DESC, d.id LIMIT 1000`;
 
 const gauges = [
-  ["pending", "pending_rows", "Rows whose tasks have yet to be created"],
-  ["lagSeconds", "lag_seconds", "Age of the oldest pending row"],
-  ["refused", "refused_rows", "Rows that were set aside"],
-  ["held", "held_rows", "Rows that wait for a refused row of their ordered key"],
+  ["pending", "quorumq_outbox_pending_rows", "Rows whose tasks have yet to be created"],
+  ["lagSeconds", "quorumq_outbox_lag_seconds", "Age of the oldest pending row"],
+  ["refused", "quorumq_outbox_refused_rows", "Rows that were set aside"],
+  ["held", "quorumq_outbox_held_rows", "Rows that wait for a refused row of their ordered key"],
 ] as const;
 
 export function createOutbox(store: OutboxStore, createRelay: Outbox["createRelay"]): Outbox {
@@ -81,7 +81,7 @@ export function createOutbox(store: OutboxStore, createRelay: Outbox["createRela
   };
   const changeRefused = async (change: string, ids: readonly string[] | "all") => {
     const text = `WITH changed AS (
-      ${change} WHERE is_refused AND ($1::text = '' OR id::text = ANY (string_to_array($1::text, ',')))
+      ${change} ($1::text = '' AND is_refused OR id::text = ANY (string_to_array($1::text, ',')))
       RETURNING id) SELECT count(*)::text FROM changed`;
     if (ids !== "all") checkList("ids", ids);
     if (ids !== "all" && !ids.every((id) => /^\d+$/u.test(id)))
@@ -105,10 +105,10 @@ export function createOutbox(store: OutboxStore, createRelay: Outbox["createRela
     status,
     async metrics() {
       const values = await status();
-      const lines = gauges.map(([field, suffix, help]) => {
-        const name = `quorumq_outbox_${suffix}`;
-        return `# HELP ${name} ${help}\n# TYPE ${name} gauge\n${name} ${values[field]}\n`;
-      });
+      const lines = gauges.map(
+        ([field, name, help]) =>
+          `# HELP ${name} ${help}\n# TYPE ${name} gauge\n${name} ${values[field]}\n`,
+      );
       return lines.join("");
     },
     listFailed: async () =>
@@ -121,9 +121,9 @@ export function createOutbox(store: OutboxStore, createRelay: Outbox["createRela
       })),
     retry: (ids) =>
       changeRefused(
-        "UPDATE quorumq.outbox_deferred SET is_refused = false, error = NULL, in_doubt_since = NULL",
+        "UPDATE quorumq.outbox_deferred SET is_refused = false, error = NULL, in_doubt_since = NULL, retained_seconds = NULL WHERE is_refused AND",
         ids,
       ),
-    discard: (ids) => changeRefused("DELETE FROM quorumq.outbox_deferred", ids),
+    discard: (ids) => changeRefused("DELETE FROM quorumq.outbox_deferred WHERE", ids),
   };
 }

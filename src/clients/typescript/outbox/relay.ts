@@ -9,13 +9,13 @@
 import { checkOptions, namesOf } from "../check-options.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { asQuorumQError } from "../error-text.ts";
-import { QuorumQError } from "../errors.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import { warnVisibly } from "../logger.ts";
 import type { TaskProducer } from "../producer/options.ts";
 import { abortableSleep, orAborted } from "../retry.ts";
 import { type Database, driverOf } from "./drivers.ts";
 import { RowSender } from "./sender.ts";
-import { type Claim, claimRowsMax, type Deferral, leaseMs, OutboxStore } from "./store.ts";
+import { claimRowsMax, type Deferral, OutboxStore, type RowClaim } from "./store.ts";
 
 export interface RelayOptions {
   /**
@@ -26,7 +26,7 @@ export interface RelayOptions {
 }
 
 /** Creates the tasks of an outbox. It outlasts outages of PostgreSQL and of QuorumQ. */
-export interface Relay {
+export interface OutboxRelay {
   /**
    * Checks the outbox, and starts. It does not wait for QuorumQ.
    * @throws QuorumQError precondition_failed if the tables are missing; internal if PostgreSQL fails
@@ -49,6 +49,8 @@ const pauseMs = {
   /** Between sweeps, between searches for expired claims, and after an error. */
   retry: 1000,
   sweepMax: 5000,
+  /** How long `stop` waits for a statement, as while the application holds all connections of the pool. */
+  stop: 8000,
   warning: 30_000,
 };
 /** Bounds the memory of a relay whose claims wait for an unavailable shard. */
@@ -62,12 +64,17 @@ export function createRelay(
   createProducer: (connection: ClusterConnection) => TaskProducer,
   db: Database,
   options: RelayOptions | undefined,
-): Relay {
-  const relay = new OutboxRelay(connection, createProducer, db, checkOptions(options, optionNames));
+): OutboxRelay {
+  const relay = new PollingRelay(
+    connection,
+    createProducer,
+    db,
+    checkOptions(options, optionNames),
+  );
   return { start: () => relay.start(), stop: () => relay.stop() };
 }
 
-class OutboxRelay implements Relay {
+class PollingRelay implements OutboxRelay {
   private readonly connection: ClusterConnection;
   private readonly createProducer: (connection: ClusterConnection) => TaskProducer;
   private readonly db: Database & Partial<Pick<NodeJS.EventEmitter, "on" | "off">>;
@@ -76,7 +83,9 @@ class OutboxRelay implements Relay {
   private readonly open = new Set<Promise<unknown>>();
   /** When each kind of error was last reported, in monotonic ms. */
   private readonly warnedMs = new Map<string, number>();
+  /** Ends the loops that are running. The latest call of `start` may still wait for them. */
   private stopping = new AbortController();
+  private latest = this.stopping;
   private producer: TaskProducer | null = null;
   private started: Promise<void> | null = null;
   private running: Promise<unknown> = Promise.resolve();
@@ -90,7 +99,11 @@ class OutboxRelay implements Relay {
     this.connection = connection;
     this.createProducer = createProducer;
     this.db = db;
-    this.store = new OutboxStore(driverOf(db, "outbox"), connection.effects);
+    const driver = driverOf(db, "outbox");
+    // On the application's connection, it would read rows that are not committed.
+    if (driver.isConnection)
+      throw invalidArgument("outbox: must be a pool, not a single connection");
+    this.store = new OutboxStore(driver, connection.effects);
     this.options = options;
   }
 
@@ -104,11 +117,11 @@ class OutboxRelay implements Relay {
 
   private async begin(): Promise<void> {
     const stopping = new AbortController();
-    const previous = this.running;
-    this.stopping = stopping;
+    this.latest = stopping;
+    await this.running;
     const outboxId = await this.store.open();
-    await previous;
     if (stopping.signal.aborted) return;
+    this.stopping = stopping;
     const { testServer } = this.connection.effects;
     if (testServer?.addRelay) {
       const sender = await this.connect(outboxId);
@@ -125,10 +138,12 @@ class OutboxRelay implements Relay {
   }
 
   async stop(): Promise<void> {
-    this.stopping.abort();
+    this.latest.abort();
     this.started = null;
     const { producer } = this;
-    await this.running;
+    const ended = new AbortController();
+    await Promise.race([this.running, this.pause(pauseMs.stop, ended.signal)]);
+    ended.abort();
     await producer?.close();
   }
 
@@ -149,7 +164,13 @@ class OutboxRelay implements Relay {
     const hasRunIds = (await orAborted(connection.findGrpc(), this.stopping.signal)) !== null;
     const settings = { ...connection.settings, transport: hasRunIds ? "grpc" : "http" } as const;
     this.producer = this.createProducer({ ...connection, settings, tracing: undefined });
-    return new RowSender({ connection, producer: this.producer, hasRunIds, outboxId });
+    return new RowSender({
+      connection,
+      producer: this.producer,
+      hasRunIds,
+      outboxId,
+      onExpired: this.report,
+    });
   }
 
   private async claimNewRows(sender: RowSender): Promise<void> {
@@ -173,7 +194,7 @@ class OutboxRelay implements Relay {
   }
 
   /** Resolves when the next claim may be made. */
-  private async overlap({ rows }: Claim, relayed: Promise<unknown>): Promise<void> {
+  private async overlap({ rows }: RowClaim, relayed: Promise<unknown>): Promise<void> {
     const ended = new AbortController();
     const open = relayed.catch(this.report).finally(() => {
       this.open.delete(open);
@@ -210,23 +231,29 @@ class OutboxRelay implements Relay {
   private async flush(sender: RowSender): Promise<number> {
     const { store } = this;
     sender.forgetRules();
-    let created = await this.sweep(sender);
+    let created = 0;
     for (;;) {
-      const claim = (await store.takeOver()) ?? (await store.claimFresh());
-      if (claim === null) return created;
+      const claim = (await store.takeOver(true)) ?? (await store.claimFresh());
+      if (claim === null) return created + (await this.sweep(sender));
       created += await this.relay(sender, claim);
     }
   }
 
   /** Sends the rows of a claim, ends it, and returns the number of tasks created. */
-  private async relay(sender: RowSender, claim: Claim): Promise<number> {
+  private async relay(sender: RowSender, claim: RowClaim): Promise<number> {
+    // A long transaction of the application can make a claim slow.
+    if (!(await this.persist(() => this.store.renew(claim)))) return 0;
     const tasks = await sender.read(claim);
-    const keys = new Set(tasks.flatMap(({ orderKey }) => orderKey ?? []));
-    const mustWait = !claim.isDeferred && keys.size > 0;
-    const held = mustWait ? await this.awaitTurn(claim, [...keys]) : new Set<string>();
-    if (held === null) return 0;
-    // A relay that is stopping defers the claims that have waited, instead of sending them in turn.
-    const deferrals = await sender.send(claim, tasks, this.isStopping ? keys : held);
+    const keyed = tasks.filter(({ orderKey }) => orderKey !== null);
+    const sendKeyed = async () => {
+      const keys = new Set(keyed.map(({ orderKey }) => orderKey as string));
+      const mustWait = !claim.isDeferred && keys.size > 0;
+      const held = mustWait ? await this.awaitTurn(claim, [...keys]) : new Set<string>();
+      // A relay that is stopping defers the claims that have waited, instead of sending them in turn.
+      return sender.send(claim, keyed, held === null || this.isStopping ? keys : held);
+    };
+    const others = tasks.filter(({ orderKey }) => orderKey === null);
+    const deferrals = (await Promise.all([sendKeyed(), sender.send(claim, others)])).flat();
     // Only this relay knows the outcomes. Without them, the rows are in doubt.
     await this.persist(() => this.store.finish(claim, deferrals));
     this.reportDeferrals(deferrals);
@@ -234,11 +261,10 @@ class OutboxRelay implements Relay {
   }
 
   /** Returns the keys that have deferred rows once no earlier claim is open; null if this one is lost. */
-  private async awaitTurn(claim: Claim, keys: readonly string[]) {
+  private async awaitTurn(claim: RowClaim, keys: readonly string[]) {
     const { store } = this;
     for (;;) {
-      const isAging = claim.expiresMs - this.nowMs() < leaseMs.fresh - pauseMs.retry;
-      if (isAging && !(await this.persist(() => store.renew(claim)))) return null;
+      if (!(await this.persist(() => store.renew(claim)))) return null;
       const held = await this.persist(() => store.heldKeys(claim, keys));
       if (held !== null) return held;
       await this.pause(pauseMs.turn);
@@ -261,14 +287,18 @@ class OutboxRelay implements Relay {
     for (const { id, error, isRefused } of deferrals) {
       if (error === null) continue;
       const code = error.slice(0, error.indexOf(":")) as QuorumQError["code"];
-      if (isRefused) this.warn(new QuorumQError(code, `row ${id} was refused: ${error}`));
-      else if (this.isDue(code))
-        this.warn(new QuorumQError(code, `row ${id} is retried: ${error}`));
+      const text = `row ${id} ${isRefused ? "was refused" : "is retried"}: ${error}`;
+      // A test must not miss a task that will never exist.
+      if (isRefused && this.connection.effects.testServer)
+        throw new QuorumQError(code, `outbox: ${text}`);
+      if (isRefused || this.isDue(code)) this.warn(new QuorumQError(code, text));
     }
   }
 
   private readonly report = (thrown: unknown): undefined => {
     const error = asQuorumQError(thrown);
+    // Relays conflict routinely if the database's default isolation is above READ COMMITTED.
+    if (error.message.includes("could not serialize access")) return;
     if (thrown !== this.stopping.signal.reason && this.isDue(error.code)) this.warn(error);
   };
 

@@ -11,13 +11,19 @@
 
 import type { QueueRulesRecord } from "../../../common/api/generated/types.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import { taskFields } from "../../../common/base/task/fields.ts";
 import { blockKeyBytes, createBlockKeySource } from "../../../common/base/task/id.ts";
-import { checkOptions } from "../check-options.ts";
+import { checkOptions, namesOf } from "../check-options.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { type ClientErrorCode, invalidArgument, QuorumQError } from "../errors.ts";
 import { base64Bytes, sha256Hex } from "../host.ts";
-import { checkQueueName, ownBlockKey, taskOptionNames } from "../producer/create-input.ts";
+import {
+  checkQueueName,
+  ownBlockKey,
+  taskOptionNames,
+  timeInputMs,
+} from "../producer/create-input.ts";
 import type { EnqueueCallOptions, TaskProducer } from "../producer/options.ts";
 import { requirePayload } from "../tasks/prepare.ts";
 import { hasPayload } from "../tasks/sender.ts";
@@ -25,15 +31,16 @@ import { decodeStored } from "../values/codec.ts";
 import { EncodedPayload } from "../values/encoding.ts";
 import { decodeRecords } from "../values/records.ts";
 import type { RowHints, RowOptions } from "./format.ts";
-import type { Claim, Deferral, OutboxRow } from "./store.ts";
+import type { Deferral, OutboxRow, RowClaim } from "./store.ts";
 
 type Options = {
   -readonly [Name in keyof EnqueueCallOptions]: EnqueueCallOptions[Name];
 } & { [ownBlockKey]?: Uint8Array };
 
 /** A row with what is needed to send it. */
-export interface Task {
+export interface RowTask {
   readonly row: OutboxRow;
+  readonly json: string;
   readonly options: Options;
   readonly hints: RowHints;
   /** Why the row is invalid. */
@@ -42,6 +49,8 @@ export interface Task {
   readonly rules: QueueRulesRecord | QuorumQError;
   /** See `Deferral.orderKey`. */
   readonly orderKey: string | null;
+  /** See `Deferral.retainedSeconds`. */
+  retainedSeconds: number | null;
 }
 
 /** The errors that concern the row itself, and do not pass. All others are retried. */
@@ -58,6 +67,8 @@ const refusals: ReadonlySet<ClientErrorCode> = new Set([
 const rulesMs = 5000;
 /** The part of a lease that is left for ending the claim, in ms. */
 const finishMs = 1000;
+/** How long a new row may keep its claim open, and so delay the ordered rows of later ones, in ms. */
+const freshCallMs = 2000;
 /** After this time the remaining rows of a key are deferred, so that they delay no others, in ms. */
 const keyMs = 500;
 /** Allows for clocks that differ, and for the time of a request, in seconds. */
@@ -65,23 +76,27 @@ const retentionMarginSeconds = 60;
 const retentionSecondsMin = constants.repeatedCreateMs / 1000;
 
 const rowOptionNames: ReadonlySet<string> = new Set([...taskOptionNames, "sdk"]);
+const hintNames = namesOf<RowHints>()(["definition", "isBase64", "isEncoded", "filled"]);
+const noHints: RowHints = {};
 
-export interface SenderDeps {
+export interface RowSenderDeps {
   readonly connection: ClusterConnection;
   readonly producer: TaskProducer;
   /** Whether the producer uses gRPC, which alone recognizes a repeated unique task. */
   readonly hasRunIds: boolean;
   /** The id of the outbox, which makes the keys of its rows unique among databases. */
   readonly outboxId: string;
+  /** Called for a row that is deleted because it is too late to start its task. */
+  onExpired(error: QuorumQError): void;
 }
 
 export class RowSender {
-  private readonly deps: SenderDeps;
+  private readonly deps: RowSenderDeps;
   /** By queue and declaration. */
   private readonly rules = new Map<string, Promise<QueueRulesRecord | QuorumQError>>();
   private rulesExpireMs = 0;
 
-  constructor(deps: SenderDeps) {
+  constructor(deps: RowSenderDeps) {
     this.deps = deps;
   }
 
@@ -91,7 +106,7 @@ export class RowSender {
   }
 
   /** Parses the rows, and reads the rules of their queues. Never rejects. */
-  async read(claim: Claim): Promise<Task[]> {
+  async read(claim: RowClaim): Promise<RowTask[]> {
     if (this.nowMs() >= this.rulesExpireMs) this.forgetRules();
     const parsed = claim.rows.map(parseRow);
     const lookups = parsed.map(({ row, hints }) =>
@@ -99,16 +114,16 @@ export class RowSender {
     );
     const found = new Map<unknown, QueueRulesRecord | QuorumQError>();
     for (const lookup of new Set(lookups)) found.set(lookup, await lookup);
-    return parsed.map(({ row, options, hints, fault }, i) => {
+    return parsed.map(({ row, json, options, hints, fault }, i) => {
       const rules = found.get(lookups[i]) as QueueRulesRecord | QuorumQError;
       // While the rules are unknown, any queue may be ordered.
       const isOrdered = rules instanceof QuorumQError || rules.ordered || !!hints.definition;
       const orderKey = orderKeyOf(row.queue, options, isOrdered);
-      return { row, options, hints, fault, rules, orderKey };
+      return { row, json, options, hints, fault, rules, orderKey, retainedSeconds: null };
     });
   }
 
-  private rulesOf(claim: Claim, queue: string, definition: string | undefined) {
+  private rulesOf(claim: RowClaim, queue: string, definition: string | undefined) {
     const name = definition === undefined ? queue : `${queue} ${definition}`;
     let rules = this.rules.get(name);
     if (rules !== undefined) return rules;
@@ -120,7 +135,7 @@ export class RowSender {
     return rules;
   }
 
-  private async readRules(claim: Claim, queue: string, definition: string | undefined) {
+  private async readRules(claim: RowClaim, queue: string, definition: string | undefined) {
     const { http } = this.deps.connection;
     if (definition !== undefined) {
       const body = `{"mode":"ensure","definitions":[${definition}]}`;
@@ -133,9 +148,13 @@ export class RowSender {
    * Sends the tasks, and returns those that were not acknowledged. Never rejects.
    * @param held - the order keys whose tasks must wait
    */
-  async send(claim: Claim, tasks: readonly Task[], held: ReadonlySet<string>): Promise<Deferral[]> {
+  async send(
+    claim: RowClaim,
+    tasks: readonly RowTask[],
+    held?: ReadonlySet<string>,
+  ): Promise<Deferral[]> {
     const deferrals: Deferral[] = [];
-    const lines = new Map<unknown, Task[]>();
+    const lines = new Map<unknown, RowTask[]>();
     for (const task of tasks) {
       const line = lines.get(task.orderKey);
       if (line) line.push(task);
@@ -143,8 +162,8 @@ export class RowSender {
     }
     const endMs = this.nowMs() + keyMs;
     // A task that is sent together with an earlier one would be created even if that one is refused.
-    const sendInOrder = async (line: readonly Task[]) => {
-      let isHeld = held.has(line[0]?.orderKey ?? "");
+    const sendInOrder = async (line: readonly RowTask[]) => {
+      let isHeld = held?.has(line[0]?.orderKey ?? "") === true;
       for (const task of line) {
         const error = isHeld ? null : await this.create(claim, task).catch(asQuorumQError);
         const deferral = error === undefined ? null : deferralOf(task, error);
@@ -157,8 +176,8 @@ export class RowSender {
   }
 
   /** Resolves once the task has been created, now or earlier. */
-  private async create(claim: Claim, task: Task): Promise<undefined> {
-    const { row, options, hints, fault, rules } = task;
+  private async create(claim: RowClaim, task: RowTask): Promise<undefined> {
+    const { row, options, fault, rules } = task;
     checkQueueName(row.queue);
     // Whether a refused row holds up its key depends on the rules.
     if (rules instanceof QuorumQError) throw rules;
@@ -169,19 +188,22 @@ export class RowSender {
     if (isUnique) options[ownBlockKey] = await blockKeyOf(rowKey, row.createdUs);
     else options.idempotencyKey ??= rowKey;
     const retainedSeconds = retain(options, rules) - retentionMarginSeconds;
+    task.retainedSeconds =
+      isUnique && !hasRunIds ? -1 : Math.min(retainedSeconds, row.retainedSeconds);
     const doubtSeconds = (row.doubtSeconds ?? Number.NaN) + (this.nowMs() - claim.readMs) / 1000;
-    if (doubtSeconds > retainedSeconds || (doubtSeconds >= 0 && isUnique && !hasRunIds)) {
+    if (doubtSeconds > task.retainedSeconds) {
       if (!isUnique && (await this.find(claim, task)) !== null) return;
       const text = `the row was sent ${Math.round(doubtSeconds)} s ago without an acknowledgement`;
       const rule = "its task may have run and been removed since, so it is not sent again";
       throw new QuorumQError("precondition_failed", `${text}; ${rule}`);
     }
-    // The delay counts from the insert. Whole seconds stay whole, so that the server times them.
-    if (typeof options.delaySeconds === "number" && options.delaySeconds > 0)
-      options.delaySeconds = Math.max(options.delaySeconds - Math.floor(row.ageSeconds), 0);
+    if (!deductAge(options, rules, row.ageSeconds, this.deps.connection.effects.clock.wallMs())) {
+      const text = `row ${row.id} of ${row.queue} has expired: its startWithinSeconds have passed`;
+      return void this.deps.onExpired(new QuorumQError("precondition_failed", text));
+    }
     options.timeoutMs = this.callOf(claim).timeoutMs;
     try {
-      await producer.enqueueAs(ignore, row.queue, payloadOf(row, hints), options);
+      await producer.enqueueAs(ignore, row.queue, payloadOf(task), options);
     } catch (error) {
       const isConflict = error instanceof QuorumQError && error.code === "idempotency_conflict";
       if (!isConflict || !(await this.isRepeat(claim, task))) throw error;
@@ -189,22 +211,22 @@ export class RowSender {
   }
 
   /** Returns whether the task of the row's key differs only by computed defaults or by the codec. */
-  private async isRepeat(claim: Claim, task: Task): Promise<boolean> {
+  private async isRepeat(claim: RowClaim, task: RowTask): Promise<boolean> {
     const { row, hints } = task;
     const { codec } = this.deps.connection.extensions;
     const found = hints.filled || hints.isEncoded ? await this.find(claim, task) : null;
     if (found === null) return false;
     // Without the codec, only the key can be compared.
     if (hints.isEncoded && codec === undefined) return true;
-    const stored = { data: JSON.parse(row.payload), json: row.payload };
-    const { json = row.payload } = decodeStored(codec, stored, {
+    const stored = { data: JSON.parse(task.json), json: task.json };
+    const { json = task.json } = decodeStored(codec, stored, {
       kind: "payload",
       queue: row.queue,
     });
     return hasPayload(decodeRecords(found, codec), new EncodedPayload(json, hints.filled ?? []));
   }
 
-  private async find(claim: Claim, { row, options }: Task) {
+  private async find(claim: RowClaim, { row, options }: RowTask) {
     const fields = { idempotencyKey: options.idempotencyKey, queue: row.queue };
     const input = { fields, call: this.callOf(claim) };
     return this.deps.connection.http.call("getTaskByIdempotencyKey", [], input).catch((error) => {
@@ -214,9 +236,10 @@ export class RowSender {
   }
 
   /** No request may outlast the lease, after which another relay decides about the row. */
-  private callOf({ expiresMs }: Claim) {
+  private callOf({ expiresMs, isDeferred }: RowClaim) {
     const timeoutMs = expiresMs - finishMs - this.nowMs();
-    if (timeoutMs > 0) return { timeoutMs };
+    if (timeoutMs > 0)
+      return { timeoutMs: isDeferred ? timeoutMs : Math.min(timeoutMs, freshCallMs) };
     throw new QuorumQError("timeout", "the relay's lease on the row has ended");
   }
 
@@ -229,21 +252,23 @@ const ignore = (): undefined => undefined;
 
 /** Any program may have inserted the row. */
 function parseRow(row: OutboxRow) {
+  const json = row.payload ?? "";
   let given: RowOptions = {};
   try {
+    if (row.payload === null) throw invalidArgument("payload: the row is larger than any task");
     given = JSON.parse(row.options ?? "null") ?? {};
-    const { sdk: hints = {}, ...options } = checkOptions(given, rowOptionNames);
-    if (row.payload.length < 64) requirePayload(JSON.parse(row.payload));
-    if (typeof (hints.definition ?? "") !== "string") throw invalidArgument("sdk: is malformed");
-    return { row, options: options as Options, hints, fault: null };
+    const { sdk, ...options } = checkOptions(given, rowOptionNames);
+    if (json.length < 64) requirePayload(JSON.parse(json));
+    const hints: RowHints = sdk ? checkOptions(sdk, hintNames, "sdk") : noHints;
+    return { row, json, options: options as Options, hints, fault: null };
   } catch (error) {
     const fault = invalidArgument(asQuorumQError(error).message);
-    return { row, options: { fairnessKey: given.fairnessKey }, hints: {} as RowHints, fault };
+    return { row, json, options: { fairnessKey: given.fairnessKey }, hints: noHints, fault };
   }
 }
 
-function payloadOf({ payload }: OutboxRow, { isBase64 }: RowHints): unknown {
-  return isBase64 ? base64Bytes(payload.slice(1, -1)) : new EncodedPayload(payload, []);
+function payloadOf({ json, hints }: RowTask): unknown {
+  return hints.isBase64 ? base64Bytes(json.slice(1, -1)) : new EncodedPayload(json, []);
 }
 
 /** The last of several replacements must win, so a unique key orders them as well. */
@@ -254,7 +279,7 @@ function orderKeyOf(queue: string, options: Options, isOrdered: boolean): string
   return typeof key === "string" ? JSON.stringify([queue.slice(0, 128), key.slice(0, 256)]) : null;
 }
 
-function deferralOf(task: Task, error: QuorumQError | null): Deferral {
+function deferralOf(task: RowTask, error: QuorumQError | null): Deferral {
   const { row, options, rules, orderKey } = task;
   const code = error === rules ? undefined : error?.code;
   const isRefused = code !== undefined && refusals.has(code);
@@ -263,26 +288,55 @@ function deferralOf(task: Task, error: QuorumQError | null): Deferral {
     orderKey: isRefused && options.onDuplicate === "replace" ? null : orderKey,
     error: error && `${error.code}: ${error.message}`,
     isRefused,
+    retainedSeconds: task.retainedSeconds,
     isInDoubt: row.doubtSeconds !== null || code === "unknown_outcome" || code === "internal",
   };
+}
+
+type RuleName = "doneRetentionSeconds" | "failedRetentionSeconds" | "startWithinSeconds";
+
+/** Returns the value that the task or its queue sets, as the server will resolve it. */
+function ruleOf(options: Options, rules: QueueRulesRecord, name: RuleName): number | undefined {
+  const isDefault = Array.isArray(options.defaults) && options.defaults.includes(name);
+  return isDefault ? (rules[name] ?? options[name]) : (options[name] ?? rules[name]);
+}
+
+function override(options: Options, name: RuleName, seconds: number): void {
+  options[name] = seconds;
+  if (Array.isArray(options.defaults))
+    options.defaults = options.defaults.filter((other) => other !== name);
 }
 
 /** Extends a task's retention to the minimum, and returns for how many seconds it is certain to last. */
 function retain(options: Options, rules: QueueRulesRecord): number {
   let seconds = rules.retainsByCount ? retentionSecondsMin : Number.POSITIVE_INFINITY;
   for (const name of ["doneRetentionSeconds", "failedRetentionSeconds"] as const) {
-    const { defaults } = options;
-    const isDefault = Array.isArray(defaults) && defaults.includes(name);
-    const own = options[name];
-    const effective =
-      (isDefault ? (rules[name] ?? own) : (own ?? rules[name])) ?? rules.server[name];
+    const effective = ruleOf(options, rules, name) ?? rules.server[name];
     seconds = Math.min(seconds, Math.max(effective, retentionSecondsMin));
     // A value that is invalid is left for the producer to refuse.
-    if (!(effective >= 1 && effective < retentionSecondsMin)) continue;
-    options[name] = retentionSecondsMin;
-    if (isDefault) options.defaults = defaults.filter((other) => other !== name);
+    if (effective >= 1 && effective < retentionSecondsMin)
+      override(options, name, retentionSecondsMin);
   }
   return seconds;
+}
+
+/**
+ * Makes a task's delay and its time to start count from the insert. Returns false if that time has passed.
+ * Only whole seconds are deducted, so that the server times a whole delay.
+ */
+function deductAge(options: Options, rules: QueueRulesRecord, ageSeconds: number, nowMs: number) {
+  const { delaySeconds = 0, runAt } = options;
+  const age = Math.floor(ageSeconds);
+  if (age < 1 || typeof delaySeconds !== "number" || delaySeconds < 0) return true;
+  if (delaySeconds > 0) options.delaySeconds = Math.max(delaySeconds - age, 0);
+  const lateSeconds =
+    runAt === undefined
+      ? age - delaySeconds
+      : Math.min(age, (nowMs - timeInputMs("runAt", runAt)) / 1000);
+  const limit = ruleOf(options, rules, "startWithinSeconds") ?? 0;
+  if (!(limit > 0 && lateSeconds > 0)) return true;
+  override(options, "startWithinSeconds", limit - lateSeconds);
+  return limit - lateSeconds >= taskFields.startWithinSeconds.minimum;
 }
 
 /** Derives the block key of a unique task from its row, so that every relay gives it the same id. */

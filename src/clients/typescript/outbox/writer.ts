@@ -1,6 +1,5 @@
 /** `enqueue` and `enqueueMany` with `tx`: does all that a plain call does before it sends, and writes rows. */
 
-import { exceedsBytes } from "../../../common/base/bytes.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { formatTime } from "../../../common/base/rfc3339.ts";
 import { checkOptions } from "../check-options.ts";
@@ -8,6 +7,7 @@ import { asQuorumQError } from "../error-text.ts";
 import { clientClosed, QuorumQError } from "../errors.ts";
 import { sizeError } from "../grpc/size-limits.ts";
 import { base64Text, isUint8Array } from "../host.ts";
+import type { HttpRequester } from "../http/request.ts";
 import { type EnqueueItem, encodeOptions, itemOptionNames } from "../producer/create-input.ts";
 import { type SendSpan, SendSpans } from "../producer/spans.ts";
 import { declarationJson } from "../tasks/declaration.ts";
@@ -17,15 +17,17 @@ import { intercept, sealed } from "../tasks/outgoing.ts";
 import { isBoundTask, prepareItem } from "../tasks/prepare.ts";
 import { isThenable } from "../tasks/validate.ts";
 import { ClientTracer, type TracingOptions } from "../tracing.ts";
-import { EncodedPayload, valueJson } from "../values/encoding.ts";
+import { EncodedPayload, invalidValue, valueJson } from "../values/encoding.ts";
 import type { Database } from "./drivers.ts";
 import type { RowHints, RowOptions } from "./format.ts";
-import { ClientOutboxHandle } from "./handle.ts";
+import { ClientOutboxHandle, type OutboxKey } from "./handle.ts";
 import { type Insert, inTransaction, type NewRow, statementCharsMax } from "./insert.ts";
 
 type AnyTask = BoundTask | UntypedTask;
 type Item = EnqueueItem & { readonly sdk?: RowHints };
 
+/** How long a transaction waits for the server's size limit, in ms. */
+const sizeRequestMs = 1000;
 const noBytes = new Uint8Array(0);
 
 export class OutboxWriter {
@@ -34,7 +36,13 @@ export class OutboxWriter {
   /** The JSON that publishes each ordered definition. */
   private readonly declarations = new WeakMap<TaskDefinition, string>();
 
-  constructor(owner: HandleOwner, tracing: TracingOptions | undefined) {
+  /** The queues to which it has written tasks whose order matters. */
+  readonly orderedQueues = new Set<string>();
+  private readonly http: HttpRequester | undefined;
+
+  /** @param http - reaches the cluster, if there is only one */
+  constructor(owner: HandleOwner, tracing: TracingOptions | undefined, http?: HttpRequester) {
+    this.http = http;
     this.owner = owner;
     this.spans = tracing ? new SendSpans(new ClientTracer(tracing), owner.effects.timers) : null;
   }
@@ -51,14 +59,18 @@ export class OutboxWriter {
       await Promise.allSettled(prepared);
       throw error;
     }
-    const isImmediate = extensions.enqueue.length === 0 && !prepared.some(isThenable);
+    const isImmediate =
+      extensions.enqueue.length === 0 &&
+      !prepared.some((item) => isThenable(item) || mayBeLarge(item));
     const kinds = tasks.map((task) => (isBoundTask(task) ? task.definition : task.queue));
-    const keys = await inTransaction(tx, isImmediate, (insert) => {
+    const written = await inTransaction(tx, isImmediate, (insert) => {
       const send = (items: readonly Item[]) => this.insert(items, insert);
       if (isImmediate) return send(prepared as Item[]);
       return Promise.all(prepared).then((items) => intercept(extensions, "enqueue", items, send));
     });
-    return kinds.map((kind, i) => new ClientOutboxHandle(this.owner, kind, keys[i] as string));
+    return kinds.map(
+      (kind, i) => new ClientOutboxHandle(this.owner, kind, written[i] as OutboxKey),
+    );
   }
 
   private prepare(task: AnyTask): Item | Promise<Item> {
@@ -83,18 +95,24 @@ export class OutboxWriter {
       itemOptionNames,
     );
     const { payload } = item;
+    if (item.batchId !== undefined)
+      throw invalidValue(
+        "batchId",
+        "cannot be used with tx, because the batch could close before the task exists",
+      );
+    if (item.onDuplicate === "reject")
+      throw invalidValue("onDuplicate", "reject cannot be reported to a call with tx; use keep");
     const filled = payload instanceof EncodedPayload ? payload.filled : [];
     const isEncoded = this.owner.extensions.codec !== undefined || undefined;
     if (item.idempotencyKey !== undefined && (isEncoded || filled.length > 0))
       item.sdk = { isEncoded, filled };
     item.payload = isUint8Array(payload)
       ? Uint8Array.from(payload)
-      : new EncodedPayload(valueJson(payload, "payload"), []);
+      : new EncodedPayload(valueJson(payload, "payload"), filled);
     return item;
   };
 
-  /** @returns the idempotency key of each task; "" for a unique one */
-  private async insert(items: readonly Item[], insert: Insert): Promise<string[]> {
+  private async insert(items: readonly Item[], insert: Insert): Promise<OutboxKey[]> {
     const queue = items.every((item) => item.queue === items[0]?.queue) ? items[0]?.queue : "";
     const span = this.spans?.join(queue ?? "") ?? null;
     const keys = items.map(({ idempotencyKey, uniqueKey }) =>
@@ -105,10 +123,14 @@ export class OutboxWriter {
       const text = `tasks: must have at most ${statementCharsMax} characters in one call with tx`;
       throw new QuorumQError("payload_too_large", text);
     }
+    if (items.some(mayBeLarge)) await this.checkSizes(rows, items);
     if (span) this.spans?.track(rows, span, rows.length);
     try {
       await insert(rows);
-      return keys;
+      return items.map(({ idempotencyKey: own, payload }, i) => ({
+        idempotencyKey: keys[i] as string,
+        payload: own === undefined ? undefined : payload,
+      }));
     } catch (error) {
       this.spans?.failed(rows, asQuorumQError(error));
       throw error;
@@ -127,10 +149,28 @@ export class OutboxWriter {
     if (options.runAt !== undefined) options.runAt = formatTime(shared.runAtMs as number);
     const isBase64 = isUint8Array(payload);
     const json = isBase64 ? `"${base64Text(payload)}"` : valueJson(payload, "payload");
-    const bytesMax = constants.payloadBytesMax;
-    if (isBase64 ? payload.length > bytesMax : exceedsBytes(json, bytesMax))
-      throw sizeError("payload", isBase64 ? payload.length : Buffer.byteLength(json), bytesMax);
     options.sdk = isBase64 ? { ...sdk, isBase64 } : sdk;
+    if (sdk?.definition || options.onDuplicate === "replace") this.orderedQueues.add(queue);
     return [queue, json, JSON.stringify(options)];
   }
+
+  /** Asks the server for its limit if a payload exceeds the default. Without a response, the relay decides. */
+  private async checkSizes(rows: readonly NewRow[], items: readonly Item[]): Promise<void> {
+    let bytesMax: number | undefined;
+    for (const [i, [queue, json]] of rows.entries()) {
+      const { payload } = items[i] as Item;
+      const bytes = isUint8Array(payload) ? payload.length : Buffer.byteLength(json);
+      if (bytes <= constants.payloadBytes) continue;
+      const call = { timeoutMs: sizeRequestMs };
+      const rules = bytesMax ? undefined : this.http?.call("getQueueRules", [queue], { call });
+      bytesMax ??= (await rules?.catch(() => undefined))?.payloadBytes ?? constants.payloadBytesMax;
+      if (bytes > bytesMax) throw sizeError("payload", bytes, bytesMax);
+    }
+  }
+}
+
+/** A character has up to three bytes, and a codec may add a third. */
+function mayBeLarge({ payload }: Item): boolean {
+  const length = isUint8Array(payload) ? payload.length : (payload as EncodedPayload).json.length;
+  return 5 * length > constants.payloadBytes;
 }

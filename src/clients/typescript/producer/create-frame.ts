@@ -25,7 +25,7 @@ export type FrameOutcome =
        * True if the frame was sent more than once; a duplicate may then be its own first attempt.
        */
       readonly isResent: boolean;
-      /** Present if a shard has no leader, and only for parts with `refusals`. */
+      /** Present if a shard has no leader or a quota is full, and only for parts with `refusals`. */
       readonly open?: OpenTasks | undefined;
     }
   /** The frame is too large to send, or its response was malformed. */
@@ -141,10 +141,15 @@ export class OutboundFrame implements SentFrame {
     if (failures && this.refusal && mayHaveCreated(failures, this.refusal)) this.isUncertain = true;
   }
 
-  /** Returns the tasks to send again, if the frame has found a shard without a leader. */
-  openTasks(failures: Failures): OpenTasks | null {
-    if (this.refusals === undefined || !failures.some((one) => one?.code === "no_leader"))
-      return null;
+  /**
+   * Returns the tasks to send again, if the frame has found a shard without a leader or a full quota. In a
+   * whole frame, the tasks that exist would take the quota's room again and again.
+   * @param servesOthers - whether other shards have leaders
+   */
+  openTasks(failures: Failures, servesOthers: boolean): OpenTasks | null {
+    const isPartial = (one: Failures[number]) =>
+      one?.code === "no_leader" ? servesOthers : one?.code === "rate_limited" && !this.blockKey;
+    if (this.refusals === undefined || !failures.some(isPartial)) return null;
     const codes = failures.map((one) => one && (isErrorCode(one.code) ? one.code : "internal"));
     const isOpen = codes.map((code) => code !== undefined && !isPermanent({ code }));
     return { isOpen, isKept: this.isUncertain || codes.some((code) => code && isAmbiguous(code)) };

@@ -342,7 +342,8 @@ class RawProducerStream implements ProducerStream {
    */
   private runId({ parts }: OutboundFrame, blockKey: Uint8Array): Uint8Array {
     const key = parts[0]?.options.key ?? "";
-    const shards = this.shardCount ?? 1;
+    // Another process must derive the same id. The unique key, not the id, selects such a task's shard.
+    const shards = parts[0]?.options.blockKey ? 1 : (this.shardCount ?? 1);
     const shardsLed = this.shardsLed.length > 0 ? this.shardsLed : this.session.ledShards;
     const rotation = this.rotation++;
     const next = shardsLed.length > 0 ? shardsLed[rotation % shardsLed.length] : rotation % shards;
@@ -387,7 +388,7 @@ class RawProducerStream implements ProducerStream {
     acked: Extract<FrameOutcome, { kind: "acked" }>,
   ): QuorumQError | null {
     const servesOthers = (this.shardCount ?? 1) > 1 && this.session.ledShards.length > 0;
-    const open = failures && servesOthers ? frame.openTasks(failures) : null;
+    const open = failures ? frame.openTasks(failures, servesOthers) : null;
     frame.markAcked(failures);
     const { refusal, refusals = 0 } = frame;
     if (refusal === null) {
@@ -398,7 +399,8 @@ class RawProducerStream implements ProducerStream {
       // Its open tasks had no effect, whatever the others had.
       frame.isUncertain = false;
       this.finish(frame, { ...acked, open });
-      return (refusals + 1) % constants.clientNoLeaderAttempts === 0 ? refusal : null;
+      const isDue = (refusals + 1) % constants.clientNoLeaderAttempts === 0;
+      return isDue && refusal.code !== "rate_limited" ? refusal : null;
     }
     if (open) {
       if (!this.kept.has(frame)) this.leaveWindow(frame);

@@ -6,6 +6,7 @@ import { invalidArgument, QuorumQError } from "../errors.ts";
 import { callOf } from "../http/api.ts";
 import { awaitable } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import { warnOnce } from "../logger.ts";
 import type { Database } from "../outbox/drivers.ts";
 import { ClientOutboxHandle, type OutboxHandle } from "../outbox/handle.ts";
 import type { OutboxWriter } from "../outbox/writer.ts";
@@ -46,7 +47,7 @@ export type HandleOf<Task> =
   Task extends BoundTask<infer Input, infer Result> ? TaskHandle<Result, Input> : TaskHandle;
 
 /** Makes a call write its tasks to the [outbox](../../../docs/guide/outbox.md) of a PostgreSQL database. */
-export interface InTransaction {
+export interface InTransaction extends Pick<CallOptions, "abortSignal"> {
   /**
    * The open transaction: a client of pg on which `BEGIN` has run, or the argument of a transaction's
    * callback in postgres.js, Knex, Kysely, Drizzle or Prisma.
@@ -62,10 +63,13 @@ export interface OutboxResult<Task = UntypedTask> {
     : OutboxHandle;
 }
 
+/** Options whose `tx` may be undefined match no signature. */
+export type PlainOptions = NewTaskOptions & CallOptions & { readonly tx?: never };
+
 /** The payload may be omitted if the definition does not say what it is. */
 export type EnqueueArguments<Input> = unknown extends Input
-  ? [payload?: Input, options?: NewTaskOptions & CallOptions]
-  : [payload: Input, options?: NewTaskOptions & CallOptions];
+  ? [payload?: Input, options?: PlainOptions]
+  : [payload: Input, options?: PlainOptions];
 
 /** The calls that create tasks. The client's own retries never create a task twice. */
 export interface TaskCreation {
@@ -80,13 +84,13 @@ export interface TaskCreation {
   enqueue<Input, Result, After extends object, Signals extends SignalSchemas>(
     definition: TaskDefinition<Input, Result, After, Signals> & Independent<After>,
     payload: Uninferred<Input>,
-    options: NewTaskOptions & CallOptions & InTransaction,
+    options: NewTaskOptions & InTransaction,
   ): Promise<OutboxHandle<Result, Input, Signals>>;
   /** Like the above, for a queue. */
   enqueue(
     queue: string,
     payload: unknown,
-    options: NewTaskOptions & CallOptions & InTransaction,
+    options: NewTaskOptions & InTransaction,
   ): Promise<OutboxHandle>;
   /**
    * Creates a task on a queue, and resolves once it is durable. Calls that are made in the same
@@ -97,11 +101,7 @@ export interface TaskCreation {
    *   `unknown_outcome` (the task may exist), `overloaded` (too many tasks are queued in this
    *   client) or `closed`
    */
-  enqueue(
-    queue: string,
-    payload: unknown,
-    options?: NewTaskOptions & CallOptions,
-  ): Promise<TaskHandle>;
+  enqueue(queue: string, payload: unknown, options?: PlainOptions): Promise<TaskHandle>;
   /**
    * Creates a task of a definition. The options override the definition's.
    * @throws QuorumQError invalid_argument if the payload does not match the schema; see also above
@@ -117,7 +117,7 @@ export interface TaskCreation {
    */
   enqueueMany<Task extends BoundTask | UntypedTask>(
     tasks: readonly Task[],
-    options: CallOptions & InTransaction,
+    options: InTransaction,
   ): Promise<readonly OutboxResult<Task>[]>;
   /**
    * Creates tasks on any queues, in order. Await the call for one outcome per task, or iterate over
@@ -161,8 +161,8 @@ export interface EnqueueDeps extends HandleOwner {
 
 export function createTaskCreation(deps: EnqueueDeps, outbox: OutboxWriter): TaskCreation {
   const enqueuer = new Enqueuer(deps);
-  const writeOne = async (kind: TaskKind, payload: unknown, given: InTransaction & CallOptions) => {
-    const { tx, timeoutMs: _, abortSignal, ...options } = given;
+  const writeOne = async (kind: TaskKind, payload: unknown, given: InTransaction) => {
+    const { tx, abortSignal, ...options } = given;
     checkKind(kind);
     const task =
       typeof kind === "string"
@@ -170,23 +170,26 @@ export function createTaskCreation(deps: EnqueueDeps, outbox: OutboxWriter): Tas
         : { definition: kind, payload, options };
     return (await outbox.write(tx, [task], abortSignal))[0];
   };
-  const writeMany = async (tasks: readonly AnyTask[], given: InTransaction & CallOptions) => {
-    const { tx, ...options } = given;
+  const writeMany = async (tasks: readonly AnyTask[], given: InTransaction) => {
+    const { tx, abortSignal, ...others } = given;
+    checkOptions(others, new Set());
     checkList("tasks", tasks);
-    const handles = await outbox.write(tx, tasks, callOf(options).call.abortSignal);
+    const handles = await outbox.write(tx, tasks, abortSignal);
     return handles.map((handle) => ({ kind: "created", handle }));
   };
   const calls = {
-    enqueue: (kind: TaskKind, payload: unknown, options?: NewTaskOptions & CallOptions) =>
-      hasTransaction(options)
-        ? writeOne(kind, payload, options)
-        : enqueuer.enqueue(kind, payload, options),
+    enqueue(kind: TaskKind, payload: unknown, options?: NewTaskOptions & CallOptions) {
+      if (hasTransaction(options)) return writeOne(kind, payload, options);
+      if (outbox.orderedQueues.size > 0) warnIfOvertaking(outbox.orderedQueues, kind);
+      return enqueuer.enqueue(kind, payload, options);
+    },
     enqueueMany: (tasks: readonly AnyTask[], options?: CallOptions) =>
       hasTransaction(options) ? writeMany(tasks, options) : enqueuer.enqueueMany(tasks, options),
     handle(kind: TaskKind, id: string | { readonly idempotencyKey: string }) {
       checkKind(kind);
       const key = typeof id === "object" ? id?.idempotencyKey : undefined;
-      if (typeof key === "string") return new ClientOutboxHandle(deps, kind, key);
+      if (typeof key === "string")
+        return new ClientOutboxHandle(deps, kind, { idempotencyKey: key });
       if (typeof id !== "string" || id === "") throw invalidArgument("id: must be a task's id");
       return new ClientTaskHandle(deps, kind, { id, duplicate: false });
     },
@@ -392,8 +395,15 @@ function toEnqueueItem(deps: EnqueueDeps, task: AnyTask): EnqueueItem | Promise<
   return "definition" in task ? onceOrdered(deps, task.definition, item) : item;
 }
 
+function warnIfOvertaking(orderedQueues: ReadonlySet<string>, kind: TaskKind): void {
+  const queue = typeof kind === "string" ? kind : kind?.name;
+  if (!orderedQueues.has(queue)) return;
+  const text = "a task without tx overtakes those of its key that are still in the outbox";
+  warnOnce(`tx ${queue}`, `${queue}: ${text}; enqueue all its tasks with tx`);
+}
+
 /** An option `tx` that is undefined by mistake must not create the task outside the transaction. */
-function hasTransaction(options: unknown): options is InTransaction & CallOptions {
+function hasTransaction(options: unknown): options is InTransaction {
   return typeof options === "object" && options !== null && "tx" in options;
 }
 

@@ -2,14 +2,14 @@
 import { checkOptions, namesOf } from "../check-options.ts";
 import { checkListener } from "../emitter.ts";
 import { workerEventNames } from "../events.ts";
-import type { Relay } from "../outbox/relay.ts";
+import type { OutboxRelay } from "../outbox/relay.ts";
 import type { Worker } from "./options.ts";
 import type { StopOptions } from "./shutdown.ts";
 
 const stopNames = namesOf<StopOptions>()(["graceSeconds"]);
 
 /** @param relay - runs as long as the worker does */
-export function checkedWorker(inner: Worker, relay?: Relay): Worker {
+export function checkedWorker(inner: Worker, relay?: OutboxRelay): Worker {
   let isStopped = false;
   const stopRelay = () => {
     isStopped = true;

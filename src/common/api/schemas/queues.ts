@@ -317,11 +317,14 @@ export const queueRulesSchema = namedObject(
     retainsByCount: apiField.boolean("Whether it has maxCompleted or maxFailed"),
     doneRetentionSeconds: Optional(retention.doneRetentionSeconds),
     failedRetentionSeconds: Optional(retention.failedRetentionSeconds),
+    startWithinSeconds: Optional(apiField.number("Time in which a ready task must start")),
+    payloadBytes: apiField.number("Size of the largest payload that the node accepts"),
     server: Type.Object(retention, { description: "The retention that applies if none is set" }),
   },
   {
     ordered: false,
     retainsByCount: false,
+    payloadBytes: 1_048_576,
     server: { doneRetentionSeconds: 86_400, failedRetentionSeconds: 1_209_600 },
   },
 );

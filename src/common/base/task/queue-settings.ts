@@ -313,6 +313,11 @@ export function needsTaskIndex(settings: QueueSettings | null): boolean {
   return settings?.singleShard === true;
 }
 
+/** Returns whether a queue limits the number of its finished tasks. */
+export function retainsByCount(settings: QueueSettings | null): boolean {
+  return (settings?.maxCompleted ?? settings?.maxFailed) !== undefined;
+}
+
 /** Returns whether retention by count, the queue's or a task's own, may remove a task that is canceled. */
 export function mayRemoveCanceled(settings: QueueSettings | null | undefined): boolean {
   return settings?.maxFailed !== undefined || settings?.singleShard === true;

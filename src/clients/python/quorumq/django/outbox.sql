@@ -26,12 +26,14 @@ BEGIN
     LIKE quorumq.outbox INCLUDING STORAGE,
     order_key text,
     in_doubt_since timestamptz,
+    retained_seconds float8,
     error text,
     is_refused boolean NOT NULL,
     PRIMARY KEY (id)
   ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000,
           autovacuum_vacuum_cost_delay = 0);
   CREATE INDEX ON quorumq.outbox_deferred (order_key, id) WHERE order_key IS NOT NULL;
+  CREATE INDEX ON quorumq.outbox_deferred (order_key) WHERE is_refused;
 
   -- The rows that relays are sending.
   CREATE TABLE quorumq.outbox_claims (
@@ -44,11 +46,17 @@ BEGIN
   ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000,
           autovacuum_vacuum_cost_delay = 0);
 
-  CREATE TABLE quorumq.outbox_state (
-    id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
-    format int NOT NULL,
-    last_claim bigint NOT NULL
+  CREATE TABLE quorumq.outbox_counters (
+    is_only_row boolean PRIMARY KEY DEFAULT true,
+    last_claim bigint NOT NULL,
+    last_deferred_claim bigint NOT NULL
   );
-  INSERT INTO quorumq.outbox_state (format, last_claim) VALUES (1, 0);
+
+  -- Tools that reset a test database truncate tables, and may restart their ids.
+  EXECUTE format('CREATE VIEW quorumq.outbox_format AS SELECT 1 AS format, %L::uuid AS id',
+    gen_random_uuid());
+  CREATE FUNCTION quorumq.empty_outbox() RETURNS trigger LANGUAGE plpgsql AS
+    'BEGIN DELETE FROM quorumq.outbox_deferred; DELETE FROM quorumq.outbox_claims; RETURN NULL; END';
+  CREATE TRIGGER empty_outbox AFTER TRUNCATE ON quorumq.outbox EXECUTE FUNCTION quorumq.empty_outbox();
 END
 $$;

@@ -32,6 +32,7 @@ import {
   keepsKeyOrder,
   pickQueueSettings,
   type QueueSettings,
+  retainsByCount,
 } from "../../../../common/base/task/queue-settings.ts";
 import type { TopicSettings } from "../../../../common/base/topics.ts";
 import type { WebhookQueueSettings } from "../../../../common/base/webhook-secrets.ts";
@@ -103,20 +104,23 @@ export const queueRoutes = [
   route({
     id: "getQueueRules",
     endpoint: "GET /queues/:queue/rules",
-    summary: "Get what a producer must know to repeat a create: a queue's order and retention",
+    summary:
+      "Get what a producer must know to create tasks later: a queue's order, retention and bounds",
     role: "producer",
     response: [200, queueRulesSchema, "The rules, as this node has applied them"],
     async handle(call) {
       const queue = requestedQueue(call);
       const settingsOf = (name: string) => call.deps.router.queueSettings(call.tenant, name);
-      const { doneRetentionSeconds, failedRetentionSeconds, maxCompleted, maxFailed } =
+      const { doneRetentionSeconds, failedRetentionSeconds, startWithinSeconds } =
         settingsOf(queue) ?? {};
       const { doneSeconds, failedSeconds } = call.context.options.retentionDefault;
       return {
         ordered: keepsKeyOrder(queue, settingsOf),
-        retainsByCount: (maxCompleted ?? maxFailed) !== undefined,
+        retainsByCount: retainsByCount(settingsOf(queue)),
         ...(doneRetentionSeconds !== undefined && { doneRetentionSeconds }),
         ...(failedRetentionSeconds !== undefined && { failedRetentionSeconds }),
+        ...(startWithinSeconds !== undefined && { startWithinSeconds }),
+        payloadBytes: call.context.options.payloadBytes,
         server: { doneRetentionSeconds: doneSeconds, failedRetentionSeconds: failedSeconds },
       };
     },
