@@ -25,10 +25,10 @@ import { formatMachine } from "./report.ts";
 const { values } = parseArgs({
   options: {
     scenario: { type: "string", default: "cost,backlog,live,latency" },
-    systems: { type: "string", default: "quorumq,pg-boss,graphile-worker" },
+    systems: { type: "string", default: "quorumq,pg-boss,pg-boss-batches,graphile-worker" },
     rounds: { type: "string", default: "3" },
     /** The tasks of a backlog. `live` has a fifth of them. */
-    tasks: { type: "string", default: "100000" },
+    tasks: { type: "string", default: "50000" },
     /** The tasks that a worker holds at a time. */
     concurrency: { type: "string", default: "1000" },
     /** The duration and the tasks per second of `size`. */
@@ -53,16 +53,18 @@ interface System {
   stop(): Promise<unknown>;
 }
 
+const insertEvent = "INSERT INTO events (kind, data) VALUES ($1, $2)";
+
 const isEmpty = async (pool: pg.Pool, rows: string) =>
   (await pool.query(`SELECT FROM ${rows} LIMIT 1`)).rowCount === 0;
 
-const systems: Record<string, (pool: pg.Pool, url: string) => Promise<System>> = {
-  async quorumq(pool) {
+async function startQuorumq(pool: pg.Pool): Promise<System & { readonly client: Sdk.Client }> {
     const node = await NodeProcess.start({ folder: values.dir, env: {}, execArgv: [] });
     const client = sdk.createClient(node.target.http, { token: node.target.token });
     await client.outbox(pool).migrate();
     const task = sdk.defineTask({ name: "bench" });
     return {
+      client,
       enqueue: (tx, payloads) =>
         payloads.length === 1
           ? client.tasks.enqueue(task, payloads[0], { tx })
@@ -79,37 +81,62 @@ const systems: Record<string, (pool: pg.Pool, url: string) => Promise<System>> =
         (await isEmpty(pool, "quorumq.outbox")),
       stop: () => client.close().then(() => node.stop()),
     };
+  }
+
+async function startPgBoss(pool: pg.Pool, connectionString: string, settings: object): Promise<System> {
+  const { PgBoss } = await import("pg-boss");
+  const boss = await new PgBoss({ connectionString }).on("error", () => undefined).start();
+  await boss.createQueue("bench");
+  return {
+    enqueue(tx, payloads) {
+      const db = { executeSql: (sql: string, given?: unknown[]) => tx.query(sql, given) };
+      return payloads.length === 1
+        ? boss.send("bench", payloads[0], { db })
+        : boss.insert("bench", payloads.map((data) => ({ data })), { db });
+    },
+    work: (handler) =>
+      boss.work<Payload>("bench", { ...settings, pollingIntervalSeconds: 0.5 }, async (jobs) => {
+        for (const { data } of jobs) handler(data);
+      }),
+    isDone: () => isEmpty(pool, "pgboss.job WHERE name = 'bench' AND state < 'completed'"),
+    stop: () => boss.stop(),
+  };
+}
+
+const systems: Record<string, (pool: pg.Pool, url: string) => Promise<System>> = {
+  quorumq: startQuorumq,
+  /** The floor of `live`: the application's transactions with an ordinary row in place of a task. */
+  async "no-queue"() {
+    let handle = (_: Payload): void => undefined;
+    return {
+      async enqueue(tx, [payload]) {
+        await tx.query(insertEvent, ["bench", payload]);
+        handle(payload as Payload);
+      },
+      work: async (handler) => (handle = handler),
+      isDone: async () => true,
+      stop: async () => undefined,
+    };
   },
-  /** With the settings that its documentation gives for throughput: large batches, fetched in bursts. */
-  async "pg-boss"(pool, connectionString) {
-    const { PgBoss } = await import("pg-boss");
-    const boss = await new PgBoss({ connectionString }).on("error", () => undefined).start();
-    await boss.createQueue("bench");
-    const settings = {
-      localConcurrency: 2,
-      batchSize: concurrency / 2,
-      burstWhenBatchFull: true,
-      pollingIntervalSeconds: 0.5,
+  /** The floor of `backlog`: the same tasks from memory, without PostgreSQL. */
+  async "no-database"(pool) {
+    const system = await startQuorumq(pool);
+    const stored: Payload[] = [];
+    const tasksOf = function* () {
+      for (const payload of stored)
+        yield { queue: "bench", payload, idempotencyKey: crypto.randomUUID() };
     };
     return {
-      enqueue(tx, payloads) {
-        const db = { executeSql: (sql: string, given?: unknown[]) => tx.query(sql, given) };
-        return payloads.length === 1
-          ? boss.send("bench", payloads[0], { db })
-          : boss.insert(
-              "bench",
-              payloads.map((data) => ({ data })),
-              { db },
-            );
-      },
-      work: (handler) =>
-        boss.work<Payload>("bench", settings, async (jobs) => {
-          for (const { data } of jobs) handler(data);
-        }),
-      isDone: () => isEmpty(pool, "pgboss.job WHERE name = 'bench' AND state < 'completed'"),
-      stop: () => boss.stop(),
+      ...system,
+      enqueue: async (_, payloads) => stored.push(...payloads),
+      work: (handler) => Promise.all([system.work(handler), system.client.tasks.enqueueMany(tasksOf())]),
     };
   },
+  /** As its documentation advises for throughput: a handler gets hundreds of jobs, with one outcome. */
+  "pg-boss-batches": (pool, url) =>
+    startPgBoss(pool, url, { localConcurrency: 2, batchSize: concurrency / 2, burstWhenBatchFull: true }),
+  /** One job per call of the handler, as in the other systems. Each of its workers polls twice a second. */
+  "pg-boss": (pool, url) => startPgBoss(pool, url, { localConcurrency: concurrency }),
   /** With its local queue and batched completions. */
   async "graphile-worker"(pool) {
     const graphile = await import("graphile-worker");
@@ -200,10 +227,9 @@ async function compare(title: string, measure: (system: System, pool: pg.Pool) =
 }
 
 async function cost(system: System, pool: pg.Pool): Promise<string> {
-  const insert = "INSERT INTO events (kind, data) VALUES ($1, $2)";
   const kinds = [
     (tx: pg.ClientBase, n: number) => system.enqueue(tx, [payloadOf(n)]),
-    (tx: pg.ClientBase, n: number) => tx.query(insert, ["bench", payloadOf(n)]),
+    (tx: pg.ClientBase, n: number) => tx.query(insertEvent, ["bench", payloadOf(n)]),
   ].map((write) => ({ write, statement: [] as number[], transaction: [] as number[] }));
   const timed = async (times: number[], work: () => Promise<unknown>) => {
     const startMs = performance.now();

@@ -5,7 +5,7 @@ import gc
 import json
 import os
 import uuid
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from datetime import datetime, timedelta, timezone
 from inspect import isawaitable
 from pathlib import Path
@@ -297,7 +297,8 @@ def test_a_repeated_key_conflicts_only_for_another_payload(quorumq_server, tx):
     ]:
         client.tasks.enqueue(orders, Order(number=number), tx=tx, idempotency_key=key)
         tx.commit()
-        quorumq_server.drain()
+        with pytest.raises(QuorumQError, match="was refused") if number == 2 else nullcontext():
+            quorumq_server.drain()
     refused = tx.execute("SELECT payload->'number' FROM quorumq.outbox_deferred").fetchall()
     assert refused == [(2,)]
 

@@ -41,7 +41,7 @@ const pauseMs = {
   /** Bounds the latency of an idle relay. PgBouncer cannot pass notifications, which also serialize commits. */
   idle: 40,
   /** After a claim that was not full, so that the next one is worth its two commits. */
-  partial: 10,
+  partial: 25,
   /** How long a claim may delay the next one. */
   overlap: 100,
   /** Between checks for earlier claims. */
