@@ -78,12 +78,12 @@ describe("the chart of peers", () => {
     assert.doesNotMatch(await drawPeers([results()]), /short runs/);
   });
 
-  test("in the repository matches the results in the repository, and the README shows it", async () => {
+  test("in the repository matches the results in the repository, and the benchmark guide shows it", async () => {
     const drawn = await drawPeers(latestPeerResults(resultsFolder));
     assert.equal(readFileSync(chartPath, "utf8"), drawn, "npm -C bench run chart");
-    const readme = readFileSync(new URL("README.md", packageFolder), "utf8");
+    const readme = readFileSync(new URL("bench/README.md", packageFolder), "utf8");
     const images = [...readme.matchAll(/!\[[^\]]+\]\((\S+)\)/g)].map((match) => match[1] ?? "");
-    assert.ok(images.includes("bench/results/peers.svg"));
+    assert.ok(images.includes("results/peers.svg"));
   });
 
   test("of the everyday load matches the results in the repository", async () => {

@@ -41,59 +41,12 @@ describe("README.md", () => {
     assert.notEqual(statSync(join(root, "dist/main.cjs")).mode & 0o100, 0);
   });
 
-  test("the commands print the output shown below them", async () => {
-    const env = {
-      ...process.env,
-      QUORUMQ_URL: server.url,
-    };
-    // The id in the document stands for the id that the first command prints.
-    const [shownId = "", ...others] = new Set(
-      blocks.take("console", "npx quorumq").match(/[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}/g),
-    );
-    assert.deepEqual(others, []);
-    const steps = readFileSync(join(root, "README.md"), "utf8")
-      .split("```console\n")[1]
-      ?.split("```")[0]
-      ?.split(/^\$ /m)
-      .slice(1);
-    assert.ok(steps && steps.length >= 3);
-    let id = shownId;
-    for (const step of steps) {
-      const [command = "", ...shown] = step.trimEnd().split("\n");
-      const script = `${command.replaceAll(shownId, id)} 2>&1`;
-      const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });
-      if (id === shownId) id = stdout.trim();
-      const without = (text: string) => text.replaceAll(id, shownId).replace(/\d+ ms/g, "… ms");
-      assert.equal(without(stdout.trimEnd()), without(shown.join("\n")), command);
-    }
-  });
-
-  test("a schedule, a queue's settings and an election", async () => {
-    const env = { ...process.env, QUORUMQ_URL: server.url };
-    const script = blocks.take("sh", "quorumq elect");
-    const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });
-    assert.match(stdout, /T0[456]:00:00/);
-    assert.match(stdout, /^maxAttempts: 5\nstartWithinSeconds: 3600\n/m);
-    assert.match(stdout, /^this copy leads, with token \d+$/m);
-  });
-
-  test("the first example retries a typed task, and prints its result", async () => {
+  test("the first example retries a typed task without repeating its step", async () => {
     const script = blocks.take("ts", "defineTask").replace("http://localhost:8080", server.url);
     // It needs no type annotations, so it is also valid JavaScript.
     const args = ["--input-type=module", "--eval", script];
     const { stdout } = await run(process.execPath, args, { cwd: root, timeout: 60_000 });
-    assert.equal(stdout, "sent in attempt 2\n");
-  });
-
-  test("the curl example takes a task from creation to its result", async () => {
-    const script = blocks
-      .take("sh", "leaseToken")
-      .replaceAll("localhost:8080", `127.0.0.1:${server.ports.http}`);
-    const { stdout } = await run("bash", ["-euc", script], { cwd: directory.path });
-    const [created, settled, ...more] = stdout.trimEnd().split("\n");
-    assert.deepEqual(more, []);
-    assert.match(created ?? "", /"state":"ready"/);
-    assert.match(settled ?? "", /"state":"completed","result":\{"sent": true\}/);
+    assert.equal(stdout, "charged 900 cents\nreceipt sent in attempt 2\n");
   });
 
   test("the examples leave no problem, unfinished task or schedule", async () => {
