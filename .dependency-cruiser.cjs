@@ -248,6 +248,8 @@ module.exports = {
       { path: ["^src/(main|common/platform|server/edge)", "^(node:)?(fs|net|http|timers|child_process)"] },
     ),
     rule("src-does-not-import-tests", { path: "^src/" }, { path: "^(test|bench)/" }),
+    // `npm test` and `npm start` run with the root package alone.
+    rule("only-integration-tests-import-tools", { pathNot: "^(\\.ci/|test/(integration/|check-imports))" }, { path: "^\\.ci/" }),
     rule("no-cycles", {}, { circular: true }),
     // The dashboard loads early.ts as a separate script, the build selects the files in clients/typescript/web,
     // and the examples import only the package.

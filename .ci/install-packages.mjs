@@ -2,7 +2,7 @@
  * Installs the packages of the given folders, unless they already match their lock files. They are
  * kept out of the root package so that `npm ci && npm test` does not download them.
  *
- *   node .ci/install-packages.mjs bench .ci/libraries
+ *   node .ci/install-packages.mjs bench .ci/libraries .ci/tools
  */
 import { execFileSync } from "node:child_process";
 import { copyFileSync, existsSync, readFileSync } from "node:fs";

@@ -4,7 +4,7 @@
  *   npx tsx bench/dashboard.ts memory [minutes]   page and node memory under a steady load
  *   npx tsx bench/dashboard.ts rate [slices]      full load, with and without page requests
  *
- * Requires a build (`npm run build`) and Chromium.
+ * Requires a build (`npm run build`), `npm -C bench run setup` and Chromium.
  */
 import { readFileSync } from "node:fs";
 import { Agent, get } from "node:http";

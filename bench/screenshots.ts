@@ -6,7 +6,8 @@
  * The demo first runs for the given number of seconds to fill the charts. If a folder is given,
  * screenshots of every page in light, dark and narrow layouts are saved there for visual review.
  *
- * Requires a build (`npm run build`), Chromium, and the Inter font (Debian: fonts-inter).
+ * Requires a build (`npm run build`), `npm -C bench run setup`, Chromium, and the Inter font
+ * (Debian: fonts-inter).
  */
 import { spawn } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";

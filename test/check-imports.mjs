@@ -6,18 +6,12 @@ import { readdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { cruise } from "../.ci/tools/dependency-cruiser.mjs";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 process.chdir(root);
 const require = createRequire(import.meta.url);
 const { forbidden, options } = require(join(root, ".dependency-cruiser.cjs"));
-
-// The tool reads JSX from its release 18 on, which needs Node 22. Until then its parser is told here.
-const swc = require("@swc/core");
-const { parseFileSync } = swc;
-swc.parseFileSync = (file, given) =>
-  parseFileSync(file, file.endsWith(".tsx") ? Object.assign({ tsx: true }, given) : given);
-const { cruise } = await import("dependency-cruiser");
 
 const folders = ["src", "test", "bench"];
 const files = folders.flatMap((folder) => sourcesOf(folder));

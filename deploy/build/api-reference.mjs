@@ -5,19 +5,12 @@
  *   node deploy/build/api-reference.mjs --check   only verifies that it generates without warnings
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { register } from "node:module";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { Application } from "../../.ci/tools/typedoc.mjs";
 import { entries, root } from "./layout.mjs";
 
 const path = join(root, "dist/client/API.md");
-
-// TypeDoc needs the compiler's API, which TypeScript 7 does not have. This hook gives it the last
-// version that does.
-const hook = `export const resolve = (specifier, context, next) =>
-  next(specifier === "typescript" ? "typescript-api" : specifier, context);`;
-register(`data:text/javascript,${encodeURIComponent(hook)}`);
-const { Application } = await import("typedoc");
 
 const out = mkdtempSync(join(tmpdir(), "quorumq-api-"));
 try {

@@ -22,7 +22,7 @@ import { createInterface } from "node:readline";
 import { after, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { installPackages } from "./installed-packages.ts";
+import { findLibrary, installPackages } from "./installed-packages.ts";
 import { needsPostgres, startPostgres } from "./postgres.ts";
 import { entry, makeDirectory, startServer } from "./process.ts";
 import { until } from "./shard-processes.ts";
@@ -45,8 +45,8 @@ function createProject(): void {
     ...manifest.devDependencies,
   })) {
     const isOwn = name.startsWith("quorumq");
-    assert.equal(version, isOwn ? own.version : own.devDependencies[name], name);
-    if (!isOwn) symlinkSync(join(root, "node_modules", name), join(project, "node_modules", name));
+    assert.equal(version, isOwn ? own.version : findLibrary(name).version, name);
+    if (!isOwn) symlinkSync(findLibrary(name).folder, join(project, "node_modules", name));
   }
   // Only the guide uses these packages.
   for (const name of ["bullmq", "pg", "@types/pg"])
@@ -82,7 +82,7 @@ const npx = `npx() {
   case $1 in
     quorumq) node "${entry}" "\${@:2}" ;;
     tsx) node --import tsx "\${@:2}" ;;
-    vitest) node "${root}/node_modules/vitest/vitest.mjs" "\${@:2}" --root . ;;
+    vitest) node "${findLibrary("vitest").folder}/vitest.mjs" "\${@:2}" --root . ;;
     tsc) node "${root}/node_modules/typescript/bin/tsc" "\${@:2}" ;;
     *) return 127 ;;
   esac

@@ -6,6 +6,16 @@ import { fileURLToPath } from "node:url";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
+/** Returns the folder and the pinned version of a library of the root package or of .ci/libraries. */
+export function findLibrary(name: string): { folder: string; version: string } {
+  for (const owner of [root, join(root, ".ci/libraries")]) {
+    const { devDependencies } = JSON.parse(readFileSync(join(owner, "package.json"), "utf8"));
+    const version = devDependencies[name];
+    if (version !== undefined) return { folder: join(owner, "node_modules", name), version };
+  }
+  throw new Error(`${name} is neither in package.json nor in .ci/libraries/package.json`);
+}
+
 /**
  * Copies `quorumq` and `quorumq-server` into a project's node_modules, as they are packed. The
  * server's dependencies are links into this repository.

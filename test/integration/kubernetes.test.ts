@@ -4,11 +4,8 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import * as apps from "kubernetes-models/apps/v1";
-import * as networking from "kubernetes-models/networking.k8s.io/v1";
-import * as policy from "kubernetes-models/policy/v1";
-import * as core from "kubernetes-models/v1";
 import { parseAllDocuments } from "yaml";
+import { apps, core, networking, policy } from "../../.ci/tools/kubernetes-models.ts";
 import { read } from "./deploy.ts";
 
 interface Resource {

@@ -30,7 +30,7 @@ before(async () => {
   for (const name of ["src", "deploy/build", "test/loader", "package.json", "tsconfig.json"]) {
     cpSync(join(root, name), join(copy, name), { recursive: true });
   }
-  symlinkSync(join(root, "node_modules"), join(copy, "node_modules"));
+  for (const name of ["node_modules", ".ci"]) symlinkSync(join(root, name), join(copy, name));
   const path = join(copy, "src/server/features/schedules/schema.ts");
   const start = "export const setScheduleBody = strictObject({";
   const field = `warmUpSeconds: Optional(integer("${description}", { minimum: 1, maximum: 600 })),`;

@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { after, before, test } from "node:test";
-import S3rver from "s3rver";
+import { S3rver } from "../../.ci/tools/s3rver.ts";
 import {
   ObjectStore,
   ObjectStoreError,

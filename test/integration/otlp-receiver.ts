@@ -2,7 +2,7 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import * as grpc from "@grpc/grpc-js";
-import root from "otlp-protos/build/src/generated/root.js";
+import { root } from "../../.ci/tools/otlp-protos.ts";
 
 interface Attribute {
   readonly key: string;

@@ -5,7 +5,7 @@ import { createServer } from "node:https";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import S3rver from "s3rver";
+import { S3rver } from "../../.ci/tools/s3rver.ts";
 import { ForwardProxy, listenLocally } from "../forward-proxy.ts";
 import { httpClient } from "../http-client.ts";
 import {

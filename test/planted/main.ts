@@ -81,7 +81,7 @@ async function bundle(bug: Planted, outfile: string): Promise<void> {
 async function buildCopy(bug: Planted, copy: string): Promise<void> {
   for (const name of ["src", "test"])
     cpSync(join(root, name), join(copy, name), { recursive: true });
-  for (const name of ["node_modules", "proto", "package.json", "tsconfig.json"]) {
+  for (const name of ["node_modules", ".ci", "proto", "package.json", "tsconfig.json"]) {
     symlinkSync(join(root, name), join(copy, name));
   }
   for (const [path, text] of plantedSources(bug))

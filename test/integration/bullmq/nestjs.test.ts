@@ -9,6 +9,7 @@ import { after, before, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Cluster } from "../cluster/cluster.ts";
+import { findLibrary } from "../installed-packages.ts";
 import { makeDirectory } from "../process.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
@@ -20,16 +21,15 @@ after(() => project.remove());
 
 // Installs the example's packages, as links into this repository.
 before(() => {
-  const manifestOf = (folder: string) =>
-    JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
-  const { dependencies, devDependencies } = manifestOf(example);
+  const manifest = readFileSync(join(example, "package.json"), "utf8");
+  const { dependencies, devDependencies } = JSON.parse(manifest);
   const filter = (path: string) => !/\/(node_modules|dist)$/.test(path);
   cpSync(example, project.path, { recursive: true, filter });
   for (const [name, version] of Object.entries({ ...dependencies, ...devDependencies })) {
-    if (name !== "quorumq") assert.equal(version, manifestOf(root).devDependencies[name], name);
+    if (name !== "quorumq") assert.equal(version, findLibrary(name).version, name);
     const link = join(project.path, "node_modules", name);
     mkdirSync(dirname(link), { recursive: true });
-    symlinkSync(name === "quorumq" ? root : join(root, "node_modules", name), link);
+    symlinkSync(name === "quorumq" ? root : findLibrary(name).folder, link);
   }
 });
 

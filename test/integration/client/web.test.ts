@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { EdgeVM } from "@edge-runtime/vm";
+import { EdgeVM } from "../../../.ci/tools/edge-runtime.ts";
 import { build } from "esbuild";
 import { createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, startServer } from "../process.ts";

@@ -1,9 +1,9 @@
 /** Launches Chromium and provides page helpers for the dashboard tests. */
 import assert from "node:assert/strict";
 import { accessSync, constants, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
-import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core";
+import { axePath } from "../../../.ci/tools/axe.ts";
+import { type Browser, type BrowserContextOptions, chromium, type Page } from "../../../.ci/tools/playwright.ts";
 import { requires } from "../../prerequisites.ts";
 
 const names = ["chromium", "chromium-browser", "google-chrome"];
@@ -84,7 +84,7 @@ interface Violation {
   readonly nodes: readonly { readonly html: string; readonly failureSummary: string }[];
 }
 
-const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
+const axe = readFileSync(axePath, "utf8");
 
 /** Returns the serious and critical accessibility violations that axe reports. */
 export async function findViolations(page: Page): Promise<readonly string[]> {

@@ -4,7 +4,7 @@
  *
  *   node issuer-child.mjs <port> <address of the dashboard>
  */
-import Provider from "oidc-provider";
+import { Provider } from "../../../.ci/tools/oidc-provider.mjs";
 
 const [port, page] = process.argv.slice(2);
 const issuer = `http://127.0.0.1:${port}`;

@@ -6,7 +6,7 @@ import { createServer, request as forward } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import type { Browser, Page } from "playwright-core";
+import type { Browser, Page } from "../../../.ci/tools/playwright.ts";
 import { shortTaskId } from "../../../src/common/base/task/id.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";

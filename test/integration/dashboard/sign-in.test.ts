@@ -9,7 +9,7 @@ import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import type { Browser, Page } from "playwright-core";
+import type { Browser, Page } from "../../../.ci/tools/playwright.ts";
 import { freePort, freePorts, makeDirectory, type Server, startServer } from "../process.ts";
 import { needsBrowser, openBrowser, openPage } from "./browser.ts";
 

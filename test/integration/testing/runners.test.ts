@@ -7,12 +7,10 @@ import { execFile } from "node:child_process";
 import { appendFileSync, cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { DocumentBlocks } from "../document-blocks.ts";
-import { installPackages } from "../installed-packages.ts";
+import { findLibrary, installPackages } from "../installed-packages.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
-const root = fileURLToPath(new URL("../../..", import.meta.url));
 const directory = makeDirectory();
 const project = join(directory.path, "project");
 let server: Server;
@@ -20,7 +18,7 @@ let server: Server;
 before(async () => {
   // A copy, because runners transform the files of a linked package.
   installPackages(project);
-  symlinkSync(join(root, "node_modules/vitest"), join(project, "node_modules/vitest"));
+  symlinkSync(findLibrary("vitest").folder, join(project, "node_modules/vitest"));
   writeFileSync(join(project, "package.json"), "{}");
   server = await startServer(join(directory.path, "data"));
 });
@@ -105,7 +103,7 @@ test("Vitest, with threads and with forks", async () => {
   const head = `import assert from "node:assert/strict"; import { test, vi } from "vitest";
 const fake = () => vi.useFakeTimers(); const restore = () => vi.useRealTimers();`;
   writeTests("vitest", "mjs", head);
-  const vitest = [join(root, "node_modules/vitest/vitest.mjs"), "run", "--dir", "vitest"];
+  const vitest = [join(findLibrary("vitest").folder, "vitest.mjs"), "run", "--dir", "vitest"];
   for (const pool of ["threads", "forks"]) {
     const output = await run([...vitest, "--pool", pool, "--testTimeout", "100000"]);
     assert.match(output, /Tests {2}4 passed/);
@@ -118,7 +116,7 @@ const fake = () => jest.useFakeTimers(); const restore = () => jest.useRealTimer
   writeTests("jest", "js", head);
   const config = JSON.stringify({ roots: ["jest"], transform: {}, testTimeout: 100_000 });
   const flags = ["--config", config, "--runInBand", "--cacheDirectory", join(project, "cache")];
-  const output = await run([join(root, "node_modules/jest/bin/jest.js"), ...flags]);
+  const output = await run([join(findLibrary("jest").folder, "bin/jest.js"), ...flags]);
   assert.match(output, /Tests: +4 passed/);
   assert.doesNotMatch(output, /did not exit/);
 });

@@ -1,0 +1,1 @@
+export { default as root } from "otlp-protos/build/src/generated/root.js";
