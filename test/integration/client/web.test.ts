@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { EdgeVM } from "../../../.ci/tools/edge-runtime.ts";
 import { build } from "esbuild";
+import { EdgeVM } from "../../../.ci/tools/edge-runtime.ts";
 import { createClient } from "../../../src/clients/typescript/index.ts";
 import { makeDirectory, startServer } from "../process.ts";
 

@@ -3,7 +3,12 @@ import assert from "node:assert/strict";
 import { accessSync, constants, readFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { axePath } from "../../../.ci/tools/axe.ts";
-import { type Browser, type BrowserContextOptions, chromium, type Page } from "../../../.ci/tools/playwright.ts";
+import {
+  type Browser,
+  type BrowserContextOptions,
+  chromium,
+  type Page,
+} from "../../../.ci/tools/playwright.ts";
 import { requires } from "../../prerequisites.ts";
 
 const names = ["chromium", "chromium-browser", "google-chrome"];

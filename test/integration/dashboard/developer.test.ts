@@ -3,7 +3,12 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
-import type { Browser, BrowserContextOptions, Locator, Page } from "../../../.ci/tools/playwright.ts";
+import type {
+  Browser,
+  BrowserContextOptions,
+  Locator,
+  Page,
+} from "../../../.ci/tools/playwright.ts";
 import { shortTaskId } from "../../../src/common/base/task/id.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { findViolations, goTo, needsBrowser, openBrowser, openPage, press } from "./browser.ts";
