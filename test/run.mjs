@@ -38,6 +38,7 @@ const nightlyOnly = [
   "fuzz.",
   "identity-providers.",
   "languages.",
+  "linearizability/",
   "new-field.",
   "object-store.",
   "peers.",
