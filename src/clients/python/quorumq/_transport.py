@@ -18,7 +18,7 @@ from ._io import IO
 from ._pipeline import Pipeline
 from ._records import Json
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
 
 # How long a node may take to connect or respond before it is presumed hung.
 _PATIENCE_SECONDS = 2
