@@ -466,7 +466,7 @@ export const configKeys = {
     "metrics export interval; 0 disables the export",
   ),
   "log.level": key(choice("debug", "info", "warn", "error"), "info", "minimum log level"),
-  "log.format": key(choice("json", "text"), "json", "log format"),
+  "log.format": key(choice("json", "text"), "json", "log format; text on a terminal, unless set"),
 } as const;
 
 export type ConfigKey = keyof typeof configKeys;

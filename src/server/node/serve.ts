@@ -11,6 +11,7 @@ import { reportError } from "../config/exit-code.ts";
 import { describeKeys } from "../config/print.ts";
 import { createSystemFiles } from "../config/system-files.ts";
 import { openTelemetry, withTelemetry } from "../monitoring/telemetry.ts";
+import { interactiveLog, withSummary } from "./interactive.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
 import { QueueNode } from "./node.ts";
 import { createNodeEffects } from "./node-effects.ts";
@@ -38,8 +39,10 @@ export async function runServe(argv: readonly string[]): Promise<void> {
   }
   try {
     const read = () => parseConfig({ argv, env: process.env, files: createSystemFiles() });
-    const { config, notices } = read();
-    await serve(withAbsolutePath(config), notices, () => read().config);
+    const { config, origins, notices } = read();
+    const isInteractive = process.stdout.isTTY && origins["log.format"] === "default";
+    const log = isInteractive ? interactiveLog(config, origins) : config.log;
+    await serve(withAbsolutePath({ ...config, log }), notices, () => read().config, isInteractive);
   } catch (error) {
     process.exit(reportError(error));
   }
@@ -49,12 +52,14 @@ export async function runServe(argv: readonly string[]): Promise<void> {
  * Starts a node and attaches it to this process's signals. Resolves when it is serving.
  * @param notices - warnings about the configuration, for the log
  * @param readConfig - reads the configuration again
+ * @param isInteractive - whether to print the node's addresses for a person
  * @throws ConfigError if this machine cannot run the node; nothing has been written then
  */
 export async function serve(
   given: Config,
   notices: readonly string[],
   readConfig: () => Config,
+  isInteractive = false,
 ): Promise<void> {
   const ports = new ReservedPorts();
   const config = await ports.resolve(given);
@@ -76,7 +81,8 @@ export async function serve(
   const tracer = telemetry?.tracer ?? null;
   const node = new QueueNode(config, { ...effects, tracer }, host, primary);
   const managed = withTelemetry(primary?.manage(node) ?? node, telemetry);
-  await new NodeLifecycle(withReadyFile(managed, config), effects, process).run();
+  const announced = withReadyFile(isInteractive ? withSummary(managed, config) : managed, config);
+  await new NodeLifecycle(announced, effects, process).run();
 }
 
 /**
