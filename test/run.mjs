@@ -92,6 +92,7 @@ const nightlyOnly = [
   "recover/new-cluster.",
   "recover/rejoin.",
   "testing/local-cluster.",
+  "testing/portability.",
   "testing/runners.",
 ];
 

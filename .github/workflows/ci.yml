@@ -29,6 +29,46 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
+  packages:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+          cache: npm
+      - run: npm ci
+      - run: npm run package
+      - run: cp test/integration/testing/portability-child.mjs dist/packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist/packages
+
+  # The SDK, the test kit and `quorumq dev`, installed as a user would. This job has never run.
+  portability:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+      - run: npm init --yes && npm install ./*.tgz
+      - run: node portability-child.mjs
+
   # Runs directly on the runner, because these tests also need Docker, Go and Helm.
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

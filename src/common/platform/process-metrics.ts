@@ -7,6 +7,7 @@
 
 import { readFileSync } from "node:fs";
 import { monitorEventLoopDelay } from "node:perf_hooks";
+import { getHeapStatistics } from "node:v8";
 import type { GaugeSample, Metrics } from "../base/effects.ts";
 import { cpuMs } from "./system.ts";
 
@@ -83,7 +84,7 @@ export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
   metrics.gaugeFrom(
     "quorumq_process_resident_bytes",
     "Resident memory: anonymous and shared pages, and mapped files",
-    () => memorySamples(readResidentMemory()),
+    memorySamples,
   );
   metrics.gaugeFrom("quorumq_process_cpu_seconds", "CPU time used so far", () => {
     const { user, system } = process.cpuUsage();
@@ -98,7 +99,7 @@ export function startProcessMetrics(metrics: Metrics): ProcessMetrics {
     () => [{ value: performance.timeOrigin / 1000 }],
   );
   metrics.gaugeFrom("quorumq_process_heap_bytes", "JavaScript heap in use", () => [
-    { value: process.memoryUsage().heapUsed },
+    { value: getHeapStatistics().used_heap_size },
   ]);
   return watch;
 }
@@ -108,7 +109,13 @@ function excessSeconds(nanoseconds: number): number {
   return Number.isFinite(nanoseconds) ? Math.max(nanoseconds / 1e6 - 1, 0) / 1000 : 0;
 }
 
-function memorySamples(memory: ResidentMemory): GaugeSample[] {
+function memorySamples(): GaugeSample[] {
+  let memory: ResidentMemory;
+  try {
+    memory = readResidentMemory();
+  } catch {
+    return []; // On Linux, Node.js itself needs /proc for the resident size.
+  }
   return [
     { value: memory.anonymous, labels: { kind: "anonymous" } },
     { value: memory.shared, labels: { kind: "shared" } },

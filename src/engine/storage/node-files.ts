@@ -39,7 +39,7 @@ export function createNodeFiles(): Files {
       attempt(path, () => withFile(path, "r", (fd) => readFully(fd, at, size))),
     writeSync: (path, bytes) => attempt(path, () => writeWhole(path, bytes)),
     renameSync: (from, to) => attempt(from, () => renameSync(from, to)),
-    syncDirectorySync: (path) => attempt(path, () => withFile(path, "r", fsyncSync)),
+    syncDirectorySync: (path) => attempt(path, () => syncDirectory(path)),
     openSync: (path) => attempt(path, () => new NodeSlotFile(path, openSync(path, "r+"))),
     filesystemSync: (path) => attempt(path, () => filesystem(path)),
   };
@@ -113,7 +113,12 @@ class NodeSlotFile implements SlotFileHandle {
 function makeDirectory(path: string): void {
   if (existsSync(path)) return;
   mkdirSync(path, { mode: directoryMode });
-  withFile(dirname(path), "r", fsyncSync);
+  syncDirectory(dirname(path));
+}
+
+/** Windows rejects this fsync with EPERM. It is a platform for development only. */
+function syncDirectory(path: string): void {
+  if (process.platform !== "win32") withFile(path, "r", fsyncSync);
 }
 
 function writeWhole(path: string, bytes: Uint8Array): void {

@@ -66,18 +66,24 @@ function membersOf(value) {
 }
 `;
 
+/** On Linux, Node.js reads the current size from /proc. Without that, the peak size has to do. */
+const residentBytes = `
+function residentBytes() {
+  try { return process.memoryUsage.rss(); } catch { return process.resourceUsage().maxRSS * 1024; }
+}`;
+
 /**
  * Runs in a thread of a sandbox process, because the handler may never yield. It ends the process
  * group when the worker has died, or when the process exceeds its memory limit, which unlike V8's
  * limit also covers Buffers.
  */
-const watchdog = `
+const watchdog = `${residentBytes}
 const { parentPid, rssBytesMax } = require("node:worker_threads").workerData;
 function isParentAlive() {
   try { return process.kill(parentPid, 0) && process.ppid === parentPid; } catch { return false; }
 }
 setInterval(() => {
-  const isOver = rssBytesMax > 0 && process.memoryUsage.rss() > rssBytesMax;
+  const isOver = rssBytesMax > 0 && residentBytes() > rssBytesMax;
   if (!isOver && isParentAlive()) return;
   try { if (isOver) require("node:fs").writeSync(4, "memory"); } catch {}
   try { process.kill(-process.pid, "SIGKILL"); } catch { process.kill(process.pid, "SIGKILL"); }
@@ -85,10 +91,10 @@ setInterval(() => {
 `;
 
 /** The worker decides when a sandbox ends, also if the platform signals every process. */
-const processPrelude = `
+const processPrelude = `${residentBytes}
 function watch(parentPid, growthBytes) {
   for (const signal of ["SIGTERM", "SIGINT"]) process.on(signal, () => {});
-  const rssBytesMax = growthBytes > 0 ? process.memoryUsage.rss() + growthBytes : 0;
+  const rssBytesMax = growthBytes > 0 ? residentBytes() + growthBytes : 0;
   const options = { eval: true, execArgv: [], env: {}, workerData: { parentPid, rssBytesMax } };
   new (require("node:worker_threads").Worker)(${JSON.stringify(watchdog)}, options);
 }
