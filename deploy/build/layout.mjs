@@ -7,6 +7,9 @@ export const root = fileURLToPath(new URL("../..", import.meta.url));
 
 export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
 
+/** Identifies the inputs and outputs of the last build (main.mjs). It belongs to no package. */
+export const stampFile = "dist/build.sha256";
+
 export const entries = {
   main: "src/main.cts",
   sdk: "src/clients/typescript/index.ts",

@@ -15,7 +15,7 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { dependencies, manifest, root } from "./layout.mjs";
+import { dependencies, manifest, root, stampFile } from "./layout.mjs";
 
 const { version, license, type, engines } = manifest;
 const { main, types, typesVersions, exports, sideEffects } = manifest;
@@ -61,7 +61,8 @@ function npmPack(args) {
 function writeFolders(parent) {
   const [{ files }] = Object.values(JSON.parse(npmPack(["--dry-run", "--json"])));
   // The repository's executable only locates the build in a clone.
-  const paths = files.map(({ path }) => path).filter((path) => path !== manifest.bin.quorumq);
+  const leftOut = [manifest.bin.quorumq, stampFile];
+  const paths = files.map(({ path }) => path).filter((path) => !leftOut.includes(path));
   return packages.map(({ name, description, peer, includes, fields }) => {
     const folder = join(parent, name);
     for (const path of paths.filter(includes)) cpSync(join(root, path), join(folder, path));

@@ -23,6 +23,21 @@ export function writeThirdParty(name, outdir, results) {
   writeFileSync(join(root, outdir, "sbom.cdx.json"), `${JSON.stringify(sbom, null, 2)}\n`);
 }
 
+/**
+ * Returns the SBOM of a release: the libraries that either package bundles, and all that the lock file
+ * installs with them, which are also those of the image.
+ */
+export function createReleaseSbom() {
+  const locked = Object.entries(readJson(join(root, "package-lock.json")).packages)
+    .filter(([path, { dev }]) => path !== "" && !dev)
+    .map(([path, entry]) => componentOf({ name: path.split("node_modules/").at(-1), ...entry }));
+  const built = ["dist", "dist/client"].flatMap(
+    (folder) => readJson(join(root, folder, "sbom.cdx.json")).components,
+  );
+  const components = new Map([...built, ...locked].map((one) => [one.purl, one]));
+  return documentOf(repository, [...components.values()]);
+}
+
 function formatLicenses(bundled) {
   const sections = bundled.map(({ path, manifest: { name, version, license } }) => {
     const file = readdirSync(path).find((entry) => /^licen[cs]e/i.test(entry));
@@ -33,13 +48,15 @@ function formatLicenses(bundled) {
   return [heading, ...sections].join(`\n${"-".repeat(80)}\n\n`);
 }
 
-/**
- * Returns a CycloneDX 1.6 document that lists the bundled packages and the declared dependencies.
- * It has no timestamp or serial number, so the build stays reproducible.
- */
+/** Returns the SBOM of a package, which lists the bundled packages and the declared dependencies. */
 function createSbom(own, bundled) {
   const installed = Object.entries(own.dependencies).map(([name, version]) => ({ name, version }));
   const components = [...bundled.map(({ manifest }) => manifest), ...installed].map(componentOf);
+  return documentOf(own, components);
+}
+
+/** Returns a CycloneDX 1.6 document. It has no timestamp or serial number, so it is reproducible. */
+function documentOf(own, components) {
   return {
     bomFormat: "CycloneDX",
     specVersion: "1.6",
