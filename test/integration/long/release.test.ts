@@ -68,7 +68,8 @@ describe("a release", requires(docker, helm, program("python3")), () => {
     }
     assert.deepEqual(guide.left(), []);
     assert.match(await run("npx quorumq task list", project, { QUORUMQ_URL: url }), /welcome-mail/);
-    assert.match(await (await fetch(url)).text(), /<html/);
+    const dashboard = await fetch(url, { headers: { accept: "text/html" } });
+    assert.match(await dashboard.text(), /<html/);
   }
 
   before(async () => {

@@ -58,8 +58,9 @@ async function useCluster() {
     assert.equal(typeof line, "string", `quorumq dev has exited with ${line}`);
     const { url } = JSON.parse(line);
     await useSdk(url);
+    const headers = { accept: "text/html" };
     for (const path of ["/", "/health", "/metrics"])
-      assert.equal((await fetch(url + path)).status, 200, path);
+      assert.equal((await fetch(url + path, { headers })).status, 200, path);
     execFileSync(process.execPath, [main, "--url", url, "task", "list"]);
   } finally {
     dev.kill();
