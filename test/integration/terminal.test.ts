@@ -7,7 +7,8 @@ import { type TestContext, test } from "node:test";
 import { program, requires } from "../prerequisites.ts";
 import { type Env, entry, freePorts, makeDirectory, portsEnv } from "./process.ts";
 
-const needsScript = { ...requires(program("script")), timeout: 60_000 };
+const script = program("script");
+const needsScript = { ...requires(script), timeout: 60_000 };
 
 /** Runs a node in a pseudoterminal, presses Ctrl-C after the line with `last`, and returns all lines. */
 async function runOnTerminal(t: TestContext, last: string, settings: Env = {}) {
@@ -22,7 +23,7 @@ async function runOnTerminal(t: TestContext, last: string, settings: Env = {}) {
   };
   const command = `exec "${process.execPath}" "${entry}" serve`;
   const args = ["--quiet", "--return", "--command", command, "/dev/null"];
-  const child = spawn("script", args, { env, stdio: ["pipe", "pipe", "inherit"] });
+  const child = spawn(script.name, args, { env, stdio: ["pipe", "pipe", "inherit"] });
   t.after(() => {
     child.kill("SIGKILL");
     directory.remove();
