@@ -59,31 +59,35 @@ const isEmpty = async (pool: pg.Pool, rows: string) =>
   (await pool.query(`SELECT FROM ${rows} LIMIT 1`)).rowCount === 0;
 
 async function startQuorumq(pool: pg.Pool): Promise<System & { readonly client: Sdk.Client }> {
-    const node = await NodeProcess.start({ folder: values.dir, env: {}, execArgv: [] });
-    const client = sdk.createClient(node.target.http, { token: node.target.token });
-    await client.outbox(pool).migrate();
-    const task = sdk.defineTask({ name: "bench" });
-    return {
-      client,
-      enqueue: (tx, payloads) =>
-        payloads.length === 1
-          ? client.tasks.enqueue(task, payloads[0], { tx })
-          : client.tasks.enqueueMany(
-              payloads.map((one) => task.with(one)),
-              { tx },
-            ),
-      work(handler) {
-        const tasks = [sdk.defineTask({ name: "bench", handler })];
-        return client.createWorker({ tasks, concurrency, outbox: pool }).start();
-      },
-      isDone: async (total) =>
-        (await client.queues.get("bench")).completed === total &&
-        (await isEmpty(pool, "quorumq.outbox")),
-      stop: () => client.close().then(() => node.stop()),
-    };
-  }
+  const node = await NodeProcess.start({ folder: values.dir, env: {}, execArgv: [] });
+  const client = sdk.createClient(node.target.http, { token: node.target.token });
+  await client.outbox(pool).migrate();
+  const task = sdk.defineTask({ name: "bench" });
+  return {
+    client,
+    enqueue: (tx, payloads) =>
+      payloads.length === 1
+        ? client.tasks.enqueue(task, payloads[0], { tx })
+        : client.tasks.enqueueMany(
+            payloads.map((one) => task.with(one)),
+            { tx },
+          ),
+    work(handler) {
+      const tasks = [sdk.defineTask({ name: "bench", handler })];
+      return client.createWorker({ tasks, concurrency, outbox: pool }).start();
+    },
+    isDone: async (total) =>
+      (await client.queues.get("bench")).completed === total &&
+      (await isEmpty(pool, "quorumq.outbox")),
+    stop: () => client.close().then(() => node.stop()),
+  };
+}
 
-async function startPgBoss(pool: pg.Pool, connectionString: string, settings: object): Promise<System> {
+async function startPgBoss(
+  pool: pg.Pool,
+  connectionString: string,
+  settings: object,
+): Promise<System> {
   const { PgBoss } = await import("pg-boss");
   const boss = await new PgBoss({ connectionString }).on("error", () => undefined).start();
   await boss.createQueue("bench");
@@ -92,7 +96,11 @@ async function startPgBoss(pool: pg.Pool, connectionString: string, settings: ob
       const db = { executeSql: (sql: string, given?: unknown[]) => tx.query(sql, given) };
       return payloads.length === 1
         ? boss.send("bench", payloads[0], { db })
-        : boss.insert("bench", payloads.map((data) => ({ data })), { db });
+        : boss.insert(
+            "bench",
+            payloads.map((data) => ({ data })),
+            { db },
+          );
     },
     work: (handler) =>
       boss.work<Payload>("bench", { ...settings, pollingIntervalSeconds: 0.5 }, async (jobs) => {
@@ -129,12 +137,17 @@ const systems: Record<string, (pool: pg.Pool, url: string) => Promise<System>> =
     return {
       ...system,
       enqueue: async (_, payloads) => stored.push(...payloads),
-      work: (handler) => Promise.all([system.work(handler), system.client.tasks.enqueueMany(tasksOf())]),
+      work: (handler) =>
+        Promise.all([system.work(handler), system.client.tasks.enqueueMany(tasksOf())]),
     };
   },
   /** As its documentation advises for throughput: a handler gets hundreds of jobs, with one outcome. */
   "pg-boss-batches": (pool, url) =>
-    startPgBoss(pool, url, { localConcurrency: 2, batchSize: concurrency / 2, burstWhenBatchFull: true }),
+    startPgBoss(pool, url, {
+      localConcurrency: 2,
+      batchSize: concurrency / 2,
+      burstWhenBatchFull: true,
+    }),
   /** One job per call of the handler, as in the other systems. Each of its workers polls twice a second. */
   "pg-boss": (pool, url) => startPgBoss(pool, url, { localConcurrency: concurrency }),
   /** With its local queue and batched completions. */
