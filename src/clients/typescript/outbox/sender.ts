@@ -70,7 +70,7 @@ const finishMs = 1000;
 /** How long a new row may keep its claim open, and so delay the ordered rows of later ones, in ms. */
 const freshCallMs = 2000;
 /** After this time the remaining rows of a key are deferred, so that they delay no others, in ms. */
-const keyMs = 500;
+const keyMs = { fresh: 500, deferred: 3000 };
 /** Allows for clocks that differ, and for the time of a request, in seconds. */
 const retentionMarginSeconds = 60;
 const retentionSecondsMin = constants.repeatedCreateMs / 1000;
@@ -160,7 +160,7 @@ export class RowSender {
       if (line) line.push(task);
       else lines.set(task.orderKey ?? task, [task]);
     }
-    const endMs = this.nowMs() + keyMs;
+    const endMs = this.nowMs() + (claim.isDeferred ? keyMs.deferred : keyMs.fresh);
     // A task that is sent together with an earlier one would be created even if that one is refused.
     const sendInOrder = async (line: readonly RowTask[]) => {
       let isHeld = held?.has(line[0]?.orderKey ?? "") === true;

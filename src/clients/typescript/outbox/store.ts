@@ -126,14 +126,17 @@ const claimFresh = claimOf(
   "quorumq.outbox WHERE id NOT IN (SELECT unnest(ids) FROM quorumq.outbox_claims)",
 );
 
-/** A sweep passes over the table by id. `$1` is the last id that it has seen. */
+/**
+ * A sweep passes over the table by id. `$1` is the last id that it has seen. With AND and OR in place of
+ * CASE, PostgreSQL expects few matches, and checks the whole table for each claim.
+ */
 const claimDeferred = claimOf(
   true,
   `quorumq.outbox_deferred d WHERE id > $1::text::bigint AND NOT is_refused
      AND NOT EXISTS (SELECT FROM quorumq.outbox_claims WHERE is_deferred)
-     AND (order_key IS NULL
-       OR (SELECT true FROM quorumq.outbox_deferred WHERE order_key = d.order_key AND is_refused LIMIT 1) IS NULL
-       AND (${firstIdOf("d.order_key")}) > $1::text::bigint)`,
+     AND CASE WHEN order_key IS NULL THEN true
+       WHEN (SELECT true FROM quorumq.outbox_deferred WHERE order_key = d.order_key AND is_refused LIMIT 1) THEN false
+       ELSE (${firstIdOf("d.order_key")}) > $1::text::bigint END`,
 );
 
 /** Unlike `min(id)`, this cannot be planned as a scan of the primary key. */
