@@ -88,6 +88,7 @@ const nightlyOnly = [
   "dashboard/pages.",
   "dashboard/sign-in.",
   "maxima/",
+  "outbox/faults.",
   "recover/accept-loss.",
   "recover/new-cluster.",
   "recover/rejoin.",
