@@ -32,10 +32,14 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
   before(async () => {
     const tokensFile = join(directory.path, "tokens.json");
     writeFileSync(tokensFile, JSON.stringify(tokens), { mode: 0o600 });
-    const env = { QUORUMQ_AUTH_TOKENS_FILE: tokensFile, QUORUMQ_DEV: "false", QUORUMQ_SHARDS: "4" };
-    const retention = { QUORUMQ_RETENTION_DONE_SECONDS: "1" };
+    const env = {
+      QUORUMQ_AUTH_TOKENS_FILE: tokensFile,
+      QUORUMQ_DEV: "false",
+      QUORUMQ_STORAGE_NUM_SHARDS: "4",
+      QUORUMQ_RETENTION_DONE_SECONDS: "1",
+    };
     postgres = await startPostgres();
-    server = await startServer(join(directory.path, "data"), { ...env, ...retention });
+    server = await startServer(join(directory.path, "data"), env);
     admin = createClient(server.url, { token: tokenOf("admin") });
   });
   after(async () => {
