@@ -261,7 +261,7 @@ module.exports = {
     parser: "swc",
     doNotFollow: { path: "node_modules" },
     // The examples import the package by name, which only resolves after a build.
-    exclude: { path: "^(dist|data)/|^quorumq($|/)" },
+    exclude: { path: "^(dist|data)/|^quorumq(-server)?($|/)" },
     enhancedResolveOptions: {
       exportsFields: ["exports"],
       conditionNames: ["import", "node", "types"],
