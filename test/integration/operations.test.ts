@@ -117,7 +117,8 @@ describe("src/docs/operations", () => {
     const shown = await (await fetch(`${server.url}/metrics`)).text();
     server.signal("SIGTERM");
     await server.ended;
-    const names = [...rulesText.matchAll(/quorumq_[a-z0-9_]+/g)].map(([name]) => name);
+    // A relay exports the outbox's metrics, which outbox/relay.test.ts checks.
+    const names = [...rulesText.matchAll(/quorumq_(?!outbox_)[a-z0-9_]+/g)].map(([name]) => name);
     assert.ok(names.length > 8);
     for (const name of names) {
       assert.match(shown, new RegExp(`^${name}[ {]`, "m"));

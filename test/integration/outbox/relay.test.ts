@@ -377,6 +377,7 @@ describe("a relay", { ...needsPostgres, concurrency: 4 }, () => {
     await drained();
     const metrics = await (await fetch(`http://${address}/metrics`)).text();
     assert.match(metrics, /^quorumq_outbox_refused_rows 1$/m);
+    assert.match(metrics, /^quorumq_outbox_lag_seconds 0$/m);
     assert.match((await run("status")).stdout, /refused +invalid_argument: priority/);
     assert.equal((await run("retry", "--id", "1")).code, 4);
     assert.equal((await run("discard", "--id", "2")).stdout, "1 rows discarded\n");
