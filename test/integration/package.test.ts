@@ -67,7 +67,9 @@ function readJson(folder: string, path: string) {
 
 /** Returns the names of the packages that npm has installed for one of ours, at any depth. */
 function installedFor(name: string): Set<string> {
-  const selector = `#${name} > *:not(.peer), #${name} > *:not(.peer) *`;
+  // `.peer` would also match pg, which is a peer of its own dependency pg-pool.
+  const direct = `#${name} > *:not(#quorumq):not(#bullmq)`;
+  const selector = `${direct}, ${direct} *`;
   const found: { name: string }[] = JSON.parse(runsWell("npm", ["query", selector]));
   return new Set(found.map((one) => one.name));
 }
