@@ -44,13 +44,17 @@ export async function openPage(): Promise<Page> {
       const directory = makeDirectory();
       const flags = ["--headless=new", "--no-sandbox", "--disable-gpu", "--no-first-run"];
       const args = [...flags, `--user-data-dir=${directory.path}`, origin];
-      const child = spawn(browserPath ?? "chromium", args, { stdio: "ignore" });
-      const ended = once(child, "exit").then(() => "the browser ended");
+      // The browser's child processes inherit its pipes, so "close" means that all have ended, and
+      // that none writes to the directory any more.
+      const child = spawn(browserPath ?? "chromium", args, { detached: true });
+      child.stdout.resume();
+      child.stderr.resume();
+      const ended = once(child, "close").then(() => "the browser ended");
       const text = new Promise<string>((resolve) => {
         done = resolve;
       });
       const result = await Promise.race([text, ended]);
-      child.kill("SIGKILL");
+      if (child.pid && child.exitCode === null) process.kill(-child.pid, "SIGKILL");
       await ended;
       directory.remove();
       return result;
