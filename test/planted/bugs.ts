@@ -158,7 +158,7 @@ export const planted: readonly Planted[] = [
     id: "B45",
     what: "a leader serves reads before it knows which entries earlier leaders committed",
     file: "src/engine/raft/read-index.ts",
-    find: "  if (!hasCommittedInTerm(core)) {",
+    find: "  if (!core.hasCommittedInTerm()) {",
     put: "  if (core.log.committed === 0) {",
   },
   {

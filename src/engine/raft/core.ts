@@ -66,6 +66,8 @@ export class RaftCore {
   /** The random part of the timeout, 0..electionTicks - 1. It is scaled with the timeout. */
   private electionJitter = 0;
   readonly adaptiveTimeout: AdaptiveTimeout;
+  /** The number of consecutive terms that this replica has left without seeing a commit in them. */
+  private failedTerms = 0;
   /** Ticks since the last message from this term's leader; null before the first. */
   leaderIdleTicks: number | null = null;
 
@@ -192,6 +194,7 @@ export class RaftCore {
   reset(term: Term): void {
     assert(term >= this.term, "terms only grow", this.term, term);
     if (this.term !== term) {
+      this.failedTerms = this.hasCommittedInTerm() ? 0 : this.failedTerms + 1;
       this.term = term;
       this.vote = NO_ONE;
       this.leaderIdleTicks = null;
@@ -213,6 +216,23 @@ export class RaftCore {
     this.pendingReads.length = 0;
     this.readAcks.clear();
     this.earlyReads.length = 0;
+  }
+
+  /** Whether an entry of the current term is committed. Only then does a leader know all commits. */
+  hasCommittedInTerm(): boolean {
+    return (this.log.term(this.log.committed) ?? 0) === this.term;
+  }
+
+  /**
+   * Returns whether it is time to campaign. A vote counts only once it is on disk, so if a sync takes
+   * longer than the timeout, every election is overtaken by the next one. The timeout therefore doubles
+   * with each failed term after the first, which may have been a split vote. Pre-votes start no term,
+   * so an outage does not lengthen it.
+   */
+  isElectionDue(): boolean {
+    if (this.electionElapsed < this.electionTimeout) return false;
+    const factor = Math.min(2 ** (this.failedTerms - 1), this.config.electionBackoffMax ?? 1);
+    return this.electionElapsed >= this.electionTimeout * factor || this.hasCommittedInTerm();
   }
 
   /** Randomizes the election timeout, so that votes rarely split (Raft paper 5.2). */

@@ -366,7 +366,7 @@ export class RaftNode {
 function tickElection(core: RaftCore): void {
   core.electionElapsed++;
   if (core.leaderIdleTicks !== null) core.leaderIdleTicks++;
-  if (core.electionElapsed < core.electionTimeout || !core.isPromotable()) return;
+  if (!core.isElectionDue() || !core.isPromotable()) return;
   core.electionElapsed = 0;
   startElection(core, core.config.preVote ? "preElection" : "election");
 }

@@ -13,11 +13,11 @@ import type { LogIndex, StoreId } from "../../common/base/brand.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { RaftCore } from "./core.ts";
 import { jointCommittedIndex } from "./quorum.ts";
-import { broadcastHeartbeat, hasCommittedInTerm } from "./replication.ts";
+import { broadcastHeartbeat } from "./replication.ts";
 
 /** Leader: handles a local or forwarded read request. Returns false if too many are pending. */
 export function leaderReadIndex(core: RaftCore, from: StoreId, requestId: number): boolean {
-  if (!hasCommittedInTerm(core)) {
+  if (!core.hasCommittedInTerm()) {
     // 1. Leader L commits entry 8, responds to the client, and dies before announcing the commit.
     // 2. This replica is elected. It has entry 8, but its commit index is still 7.
     // 3. A read at index 7 would miss the acknowledged write (B45).
@@ -64,7 +64,7 @@ export function confirmReads(core: RaftCore, from: StoreId, round: number): void
 
 /** Leader: processes the reads that waited for the term's first commit. */
 export function releaseEarlyReads(core: RaftCore): void {
-  if (core.earlyReads.length === 0 || !hasCommittedInTerm(core)) return;
+  if (core.earlyReads.length === 0 || !core.hasCommittedInTerm()) return;
   for (const { from, requestId } of core.earlyReads.splice(0)) {
     leaderReadIndex(core, from, requestId);
   }

@@ -164,8 +164,3 @@ export function handleHeartbeat(core: RaftCore, message: HeartbeatMessage): void
     readRound: message.readRound,
   });
 }
-
-/** Whether this leader knows which entries are committed (thesis 6.4, step 1). */
-export function hasCommittedInTerm(core: RaftCore): boolean {
-  return (core.log.term(core.log.committed) ?? (0 as Term)) === core.term;
-}

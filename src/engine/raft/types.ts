@@ -293,6 +293,8 @@ export interface RaftConfig {
   readonly electionTicks: number;
   /** The election timeout grows up to this on lossy networks (adaptive-timeout.ts). Default: electionTicks. */
   readonly electionTicksMax?: number;
+  /** The largest factor by which repeated failed elections lengthen the timeout. Default: 1. */
+  readonly electionBackoffMax?: number;
   /** Ticks between heartbeats, < electionTicks. */
   readonly heartbeatTicks: number;
   /** Uniform integer 0..n-1. */

@@ -43,3 +43,16 @@ test(
     await ledger.verify();
   },
 );
+
+test(
+  "a leader is elected although every sync outlasts the election timeout",
+  needsCompiler,
+  async () => {
+    assert.ok(disks);
+    cluster = await Cluster.start({ envOf: (id) => disks.env(id) });
+    const leader = await cluster.leader();
+    for (const node of cluster.nodes) disks.slow(node, slowMs);
+    await leader.kill();
+    assert.notEqual(await cluster.leader(), leader);
+  },
+);

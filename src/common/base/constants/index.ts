@@ -642,6 +642,11 @@ export const constants = {
    */
   electionGrowth: 4,
   /**
+   * Maximum factor by which the wait between elections grows while they keep failing. With the
+   * default timeout, it allows for votes that take about five seconds to reach the disk.
+   */
+  electionBackoff: 16,
+  /**
    * A control connection counts as lost after this long without data. Pings are sent four times as
    * often.
    */

@@ -177,6 +177,7 @@ export function createShardRaft(
     appliedIndex: toLogIndex(recovered.applied.index),
     electionTicks: options.electionTicks,
     electionTicksMax: constants.electionGrowth * options.electionTicks,
+    electionBackoffMax: constants.electionBackoff,
     heartbeatTicks: 1,
     inherited: options.tombstone?.last,
     random: (n) => Math.floor(deps.random.unit() * n),

@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { AdaptiveTimeout } from "../../../../src/engine/raft/adaptive-timeout.ts";
+import type { RaftMessage } from "../../../../src/engine/raft/types.ts";
+import { createSeededRandom } from "../../../sim/seeded-random.ts";
 import { appendTo, at, id, Lab, type Member, processReady, singleMember, term } from "./lab.ts";
 
 describe("the adaptive timeout", () => {
@@ -114,6 +116,41 @@ test("a leader that heard its followers late twice continues longer without a qu
   assert.equal(leads(13), true);
   assert.equal(leads(13, 6), false);
   assert.equal(leads(20), false);
+});
+
+describe("elections whose votes take longer than the timeout to reach the disk", () => {
+  const syncTicks = 30;
+
+  /** Runs until there is a leader. @returns the group, or null if that takes 100 syncs */
+  function elect(electionBackoffMax: number): Lab | null {
+    const { unit } = createSeededRandom(1);
+    const random = (n: number) => Math.floor(unit() * n);
+    const lab = new Lab(3, { ...options, electionBackoffMax, random });
+    const delayed: RaftMessage[][] = Array.from({ length: syncTicks }, () => []);
+    lab.isLost = (message) => {
+      if (message.kind === "voteResponse") delayed.at(-1)?.push(message);
+      return message.kind === "voteResponse";
+    };
+    for (let tick = 0; tick < 100 * syncTicks; tick++) {
+      for (const message of delayed.shift() ?? []) lab.node(message.to).step(message);
+      delayed.push([]);
+      for (const own of [1, 2, 3]) lab.tick(own, 1);
+      lab.settle();
+      if (lab.members.some(({ node }) => node.role === "leader")) return lab;
+    }
+    return null;
+  }
+
+  test("succeed only because the timeout grows", () => {
+    assert.equal(elect(1), null);
+    assert.ok(elect(16));
+  });
+
+  test("do not delay the next failover", () => {
+    const follower = elect(16)?.members.find(({ node }) => node.role === "follower");
+    for (let i = 0; i < 2 * options.electionTicks; i++) follower?.node.tick();
+    assert.equal(follower?.node.role, "pre-candidate");
+  });
 });
 
 test("lease reads and growing timeouts cannot be combined", () => {

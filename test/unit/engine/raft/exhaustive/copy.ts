@@ -61,10 +61,7 @@ function copyOf<T>(value: T, known: Map<object, object>): T {
  * their next use.
  */
 function isIdle(core: RaftCore, key: string): boolean {
-  if (
-    /^(electionElapsed|heartbeatElapsed|electionTimeout|leaderIdleTicks|adaptiveTimeout)$/.test(key)
-  )
-    return true;
+  if (/(Elapsed|Timeout|IdleTicks)$|^failedTerms$/.test(key)) return true;
   if (key === "progress") return core.role !== "leader";
   return key === "votes" && (core.role === "follower" || core.role === "leader");
 }
