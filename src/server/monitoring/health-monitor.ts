@@ -47,6 +47,8 @@ export interface HealthMonitorDeps {
   /** Returns null before the first sample. */
   readonly space: () => FreeSpace | null;
   readonly unreachable: () => readonly UnreachablePeer[];
+  /** Returns why the node is not ready, or "". */
+  readonly unreadyReason: () => string;
   /** Requests another node's wall clock time. */
   readonly queryClock: PeerClocksDeps["request"];
 }
@@ -68,6 +70,8 @@ export class HealthMonitor {
   private clockMs: number;
   private readonly checks: HealthCheck[] = [];
   private readonly violationChecks: (() => readonly HealthWarning[])[] = [];
+  /** Why the node was not ready at the last poll, and the reason that was logged last. */
+  private readonly unready = { polled: "", logged: "" };
   private stopped = false;
 
   constructor(deps: HealthMonitorDeps) {
@@ -145,6 +149,7 @@ export class HealthMonitor {
     const meanMs = ((syncs.sum - this.syncs.sum) * 1000) / count;
     this.syncs = syncs;
     this.checkClock();
+    this.logReadiness();
     const found: HealthWarning[] = [];
     for (const shard of shards()) found.push(...(await this.checkQueues(shard)));
     for (const check of this.checks) if (!this.stopped) found.push(...(await check()));
@@ -166,6 +171,18 @@ export class HealthMonitor {
     for (const { kind, text } of raised) logger.warn(text, { warning: kind });
     for (const { kind, about } of cleared)
       logger.info("health warning cleared", { warning: kind, about });
+  }
+
+  /** Logs why the node is not ready, from the second poll on, and when that changes or ends. */
+  private logReadiness(): void {
+    const { logger } = this.deps.effects;
+    const reason = this.deps.unreadyReason();
+    const isNew = reason !== "" && this.unready.polled === "";
+    this.unready.polled = reason;
+    if (isNew || reason === this.unready.logged) return;
+    this.unready.logged = reason;
+    if (reason === "") logger.info("node is ready");
+    else logger.warn("node is not ready", { reason });
   }
 
   /** Logs a wall clock jump. The shards follow it only if it lasts (engine/shard/timekeeper.ts). */

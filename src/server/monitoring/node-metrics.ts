@@ -77,7 +77,7 @@ export function registerNodeInfo(metrics: Metrics, node: string, version: string
 export function startShardMetrics(
   effects: NodeEffects,
   router: ShardRouter,
-  node: Omit<HealthMonitorDeps, "effects" | "shards" | "queryClock">,
+  node: Omit<HealthMonitorDeps, "effects" | "shards" | "queryClock" | "unreadyReason">,
 ): HealthMonitor {
   const { metrics } = effects;
   const shards = () => router.routes.replicas();
@@ -88,7 +88,8 @@ export function startShardMetrics(
   });
   const queryClock: HealthMonitorDeps["queryClock"] = (to, onResponse) =>
     router.routes.callNode(to, rpcKinds.clock, onResponse);
-  const monitor = new HealthMonitor({ ...node, effects, shards, queryClock });
+  const unreadyReason = () => router.health().reason;
+  const monitor = new HealthMonitor({ ...node, effects, shards, queryClock, unreadyReason });
   const { pools } = router.routes.registry;
   registerPoolMetrics(effects, router.admission.pools, pools);
   monitor.addCheck(() => findFullPools(router.admission.pools, pools));

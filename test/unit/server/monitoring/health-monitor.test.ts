@@ -26,12 +26,12 @@ async function claim(tenant: string, queue: string): Promise<Grant> {
 }
 
 /** Returns a function that lets the monitor poll until its warnings are stable. */
-function startMonitor(): () => Promise<string[]> {
+function startMonitor(unreadyReason = () => "", logger = quietLogger): () => Promise<string[]> {
   let scheduled: (poll: () => void) => void = () => undefined;
   const nextPoll = () => new Promise<() => void>((resolve) => (scheduled = resolve));
   let poll = nextPoll();
   const timers = { after: (_ms: number, run: () => void) => scheduled(run) };
-  const effects = { clock: createClock(), metrics: createMetrics(), logger: quietLogger, timers };
+  const effects = { clock: createClock(), metrics: createMetrics(), logger, timers };
   const monitor = new HealthMonitor({
     effects: effects as unknown as NodeEffects,
     nodeId: "n1",
@@ -40,6 +40,7 @@ function startMonitor(): () => Promise<string[]> {
     unreachable: () => [],
     space: () => null,
     queryClock: () => undefined,
+    unreadyReason,
   });
   return async () => {
     for (let i = 0; i < 7; i++) {
@@ -99,4 +100,12 @@ test("webhooks are reported while a call fails repeatedly or has failed", async 
   await node.create(systemTenant, [{ queue: "acme", maxAttempts: 1 }]);
   await attempt("HTTP 500");
   assert.match(await warnings(), /calls have failed/);
+});
+
+test("a node that stays unready logs each reason once, and its recovery", async () => {
+  const reasons = ["brief", "", "no leader", "no leader", "no leader", "behind"];
+  const lines: unknown[] = [];
+  const write = (text: string, fields?: { reason?: unknown }) => lines.push(fields?.reason ?? text);
+  await startMonitor(() => reasons.shift() ?? "", { ...quietLogger, info: write, warn: write })();
+  assert.deepEqual(lines, ["no leader", "behind", "node is ready"]);
 });
