@@ -272,7 +272,7 @@ function secretRules(config: Config): readonly string[] {
     return isReachable
       ? [`raft.secret: must be set when ${peerListenerKey(config)} is not loopback`]
       : [
-          "raft.secret: must be set, to the same value on all nodes, when tokens are configured: otherwise any local process could pose as a node; see src/docs/operations/upgrading.md",
+          "raft.secret: must be set, to the same value on all nodes, when tokens are configured: otherwise any local process could pose as a node; see src/docs/operations/tls.md",
         ];
   }
   if (raft.secret.length < secretCharsMin) {
