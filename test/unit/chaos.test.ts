@@ -3,10 +3,12 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { checkHistory, type Violation } from "../integration/chaos/check.ts";
 import {
+  type Change,
   type Create,
   emptyHistory,
   locks,
   type Settle,
+  type StepEvent,
   schedules,
 } from "../integration/chaos/history.ts";
 import { faultKinds, planFaults } from "../integration/chaos/plan.ts";
@@ -43,6 +45,37 @@ class Builder {
   cancel(task: string, startMs: number): this {
     this.history.cancels.push({ ...nameOf(task), startMs, endMs: startMs + 10, outcome: "ok" });
     return this;
+  }
+
+  change(
+    task: string,
+    action: Change["action"],
+    startMs: number,
+    more: Partial<Change> = {},
+  ): this {
+    const request = { action, startMs, endMs: startMs + 10, outcome: "ok" } as const;
+    this.history.changes.push({ ...nameOf(task), ...request, ...more });
+    return this;
+  }
+
+  /** Gives the last claim a version of the payload. */
+  version(version: number): this {
+    Object.assign(this.history.deliveries.at(-1) ?? {}, { version });
+    return this;
+  }
+
+  /** An event of `sagas/a`, whose handler started 10 ms earlier. */
+  step(kind: StepEvent["kind"], step: string, token: number, endMs: number): this {
+    const span = { startMs: endMs - 10, endMs };
+    this.history.steps.push({ ...nameOf("sagas/a"), ...span, kind, step, token });
+    return this;
+  }
+
+  /** The batch `b`, with one task that completes at 200 ms, and follow-up tasks at `followMs`. */
+  batch(state: string, total: number, followUps: readonly string[], followMs = 300): this {
+    this.history.batches.push({ id: "b", state, total, startMs: 0 });
+    for (const name of followUps) this.done(`followUps/b.${name}`, followMs);
+    return this.create("batched/b.0", 0).done("batched/b.0", 100);
   }
 
   list(task: string, state = "completed", readAs = task): this {
@@ -117,6 +150,9 @@ const bad: Readonly<Record<Violation["rule"], Situations>> = {
   },
   "a finished task is not delivered": {
     "after its completion": (h) => h.claim(a, 0).settle(100).done(a, 200),
+    "after its purge": (h) => h.change(a, "purge", 0).claim(a, 100),
+    "twice after one retry": (h) =>
+      h.claim(a, 0).settle(100).change(a, "retry", 200).claim(a, 300).settle(400).done(a, 500),
     "completed before the backup": (h) => h.restore().claim(a, 0).settle(100).done(a, 21_000),
     "after its cancel": (h) => h.cancel(a, 0).claim(a, 100).list(a, "canceled"),
   },
@@ -159,7 +195,44 @@ const bad: Readonly<Record<Violation["rule"], Situations>> = {
     "a lost wake-up": (h) =>
       h.create("quiet/a", 0).done("quiet/a", 21_000).history.emptyClaims.push(emptyClaim),
   },
+  "a task has the payload of its last edit": {
+    "the original after an edit": (h) => h.change(a, "edit", 0, { version: 1 }).claim(a, 100),
+    "an overwritten edit": (h) => {
+      h.change(a, "edit", 0, { version: 1 }).change(a, "edit", 50, { version: 2 });
+      h.claim(a, 100).version(1);
+    },
+    "a rejected edit": (h) =>
+      h.change(a, "edit", 0, { version: 1, outcome: "rejected" }).claim(a, 100).version(1),
+  },
+  "a stored step keeps its result, and does not run again": {
+    "another result": (h) => h.step("returned", "charge", 2, 50).step("returned", "charge", 1, 90),
+    "a run under a later lease": (h) =>
+      h.restore().step("returned", "charge", 1, 50).step("ran", "charge", 2, 21_000),
+  },
+  "a follow-up task starts after all tasks of its batch": {
+    "while one runs": (h) => h.batch("completed", 1, ["success", "finish"], 150),
+  },
+  "a purged task is gone, and a retried one runs again": {
+    "listed after its purge": (h) => h.done(a, 0).change(a, "purge", 200),
+    "a retry without effect": (h) => h.done(a, 0).change(a, "retry", 200),
+  },
+  "a saga ships or refunds what it has charged": {
+    both: (h) => {
+      h.step("returned", "ship", 1, 50).step("returned", "refund", 1, 60);
+      h.cancel("sagas/a", 40).list("sagas/a", "canceled");
+    },
+    neither: (h) =>
+      h.step("returned", "charge", 1, 50).cancel("sagas/a", 60).list("sagas/a", "canceled"),
+    "still waiting": (h) => h.list("sagas/a", "waiting"),
+  },
+  "a batch counts its tasks, and has its follow-up tasks": {
+    "a wrong total": (h) => h.batch("completed", 2, ["success", "finish"]),
+    "no onSuccess": (h) => h.batch("completed", 1, ["finish"]),
+    "failed without a restore": (h) => h.batch("failed", 1, ["finish"]),
+    lost: (h) => h.batch("completed", 1, []).history.batches.pop(),
+  },
   "no acknowledged task is lost": {
+    "after a rejected purge": (h) => h.create(a, 0).change(a, "purge", 50, { outcome: "rejected" }),
     "without a restore": (h) => h.create(a, 15_000),
     "acknowledged before the backup": (h) => h.restore().create(a, 9_000),
     "acknowledged after the restore": (h) => h.restore().create(a, 20_001),
@@ -213,6 +286,19 @@ const good: Situations = {
     h.restore().create("unique/a", 12_000, { key: "k" });
     h.create("unique/b", 21_000, { key: "k" }).done("unique/b", 21_100);
   },
+  "a failed task that is retried": (h) =>
+    h.claim(a, 0).settle(100, { action: "fail" }).change(a, "retry", 200).done(a, 300),
+  "an edit without a response that overtakes a later one, and a purge": (h) => {
+    h.change(a, "edit", 0, { version: 1, outcome: "unknown" }).change(a, "edit", 50, {
+      version: 2,
+    });
+    h.claim(a, 100).version(1).change(a, "purge", 200);
+  },
+  "a step that runs again after a restore": (h) => {
+    h.restore().step("returned", "ship", 1, 12_000).step("ran", "ship", 2, 21_000);
+    h.list("sagas/a");
+  },
+  "a batch that a restore fails": (h) => h.restore().batch("failed", 1, ["finish"]),
   "limits that are used in full": (h) => h.limited(8, 35),
   "a task that another claim takes": (h) =>
     h.create("quiet/a", 0).done("quiet/a", 100).history.emptyClaims.push(emptyClaim),

@@ -4,6 +4,8 @@
  */
 import { durationShare, Facts, firstExcess, groupBy, isOk, labelOf, pairs } from "./facts.ts";
 import {
+  batchOf,
+  type Change,
   type Delivery,
   type History,
   type ListedTask,
@@ -31,6 +33,7 @@ export interface Violation {
 type Rule = (facts: Facts) => Iterable<string>;
 type FinalRule = (facts: Facts, listed: readonly ListedTask[]) => Iterable<string>;
 
+const isPurge = ({ action }: Change) => action === "purge";
 const at = (ms: number) => `at ${Math.round(ms)} ms`;
 
 /** The rules that hold for every prefix of a run. */
@@ -84,15 +87,66 @@ const rules = {
   *"a finished task is not delivered"(facts) {
     for (const task of facts.tasks) {
       for (const [a, b] of pairs(task.deliveries)) {
-        const done = a.settles.find((settle) => settle.action === "complete" && isOk(settle));
-        if (done && !facts.mayBeUndone(done, b.endMs)) {
-          yield `${labelOf(task)} completed with ${a.token}, and was delivered with ${b.token}`;
+        const done = a.settles.find((settle) => settle.action !== "nack" && isOk(settle));
+        if (done && !facts.mayBeUndone(done, b.endMs) && !facts.mayBeRetried(task, done, b.endMs)) {
+          yield `${labelOf(task)} finished with ${a.token}, and was delivered with ${b.token}`;
         }
       }
-      for (const cancel of task.cancels.filter(isOk)) {
+      for (const end of [...task.cancels, ...task.changes.filter(isPurge)]) {
         const isLate = ({ startMs, endMs }: Delivery) =>
-          startMs > cancel.endMs && !facts.mayBeUndone(cancel, endMs);
-        if (task.deliveries.some(isLate)) yield `${labelOf(task)} was delivered after its cancel`;
+          startMs > end.endMs && facts.holds(end, endMs);
+        if (task.deliveries.some(isLate)) {
+          yield `${labelOf(task)} was delivered after its cancel or purge`;
+        }
+      }
+    }
+  },
+
+  *"a task has the payload of its last edit"(facts) {
+    const atTheEnd = { startMs: Number.POSITIVE_INFINITY, endMs: Number.POSITIVE_INFINITY };
+    for (const task of facts.tasks) {
+      const edits = task.changes.filter(({ action }) => action === "edit");
+      const reads = [...task.deliveries, ...task.listed.map((one) => ({ ...one, ...atTheEnd }))];
+      for (const { version, startMs, endMs } of reads) {
+        const source = edits.find((edit) => edit.version === version);
+        const text = `${labelOf(task)} had version ${version ?? 0} ${at(endMs)}`;
+        if (version && !(source && source.startMs < endMs && facts.mayHold(source, endMs))) {
+          yield `${text}, without such an edit`;
+        }
+        // An edit without a response can still take effect after later ones.
+        if (source && !isOk(source)) continue;
+        const later = edits.filter((edit) => !source || edit.startMs > source.endMs);
+        const missed = later.find((edit) => edit.endMs < startMs && facts.holds(edit, endMs));
+        if (missed) yield `${text}, after the edit to ${missed.version}`;
+      }
+    }
+  },
+
+  *"a stored step keeps its result, and does not run again"(facts) {
+    for (const task of facts.tasks) {
+      for (const stored of task.steps.filter(({ kind }) => kind === "returned")) {
+        for (const { kind, step, token, endMs } of task.steps) {
+          // A worker that has lost its lease may still run the step, with an older token.
+          const conflicts = kind === "ran" ? token > stored.token : token !== stored.token;
+          if (step !== stored.step || !conflicts || endMs < stored.endMs) continue;
+          if (facts.mayBeForgotten(stored, endMs)) continue;
+          yield `${step} of ${labelOf(task)} was stored with ${stored.token}, and ${kind} with ${token}`;
+        }
+      }
+    }
+  },
+
+  *"a follow-up task starts after all tasks of its batch"(facts) {
+    const members = groupBy(facts.tasksOf(queues.batched), batchOf);
+    for (const followUp of facts.tasksOf(queues.followUps)) {
+      for (const { endMs } of followUp.deliveries) {
+        const unfinished = members.get(batchOf(followUp))?.find((task) => {
+          const isDone = facts
+            .completions(task)
+            .some((settle) => settle.startMs < endMs && facts.mayHold(settle, endMs));
+          return !isDone && task.creates.some((create) => facts.holds(create, endMs));
+        });
+        if (unfinished) yield `${followUp.name} started ${at(endMs)}, before ${unfinished.name}`;
       }
     }
   },
@@ -199,6 +253,7 @@ const rules = {
 const finalRules = {
   *"no acknowledged task is lost"(facts) {
     for (const task of facts.tasks.filter(({ listed }) => listed.length === 0)) {
+      if (task.changes.some((change) => isPurge(change) && facts.mayHold(change))) continue;
       const seen = [...task.creates.filter(isOk), ...task.deliveries];
       const kept = seen.find((one) => !facts.mayBeUndone(one));
       if (kept) yield `${labelOf(task)} existed ${at(kept.endMs)}, and is not listed`;
@@ -213,19 +268,76 @@ const finalRules = {
     }
   },
 
+  *"a purged task is gone, and a retried one runs again"(facts) {
+    for (const task of facts.tasks.filter(({ listed }) => listed.length > 0)) {
+      for (const { action, startMs } of task.changes.filter((change) => facts.holds(change))) {
+        if (action === "purge") yield `${labelOf(task)} was purged ${at(startMs)}, and is listed`;
+        if (action === "retry" && !task.deliveries.some(({ endMs }) => endMs > startMs)) {
+          yield `${labelOf(task)} was retried ${at(startMs)}, and did not run again`;
+        }
+      }
+    }
+  },
+
   *"every task finishes as reported to its clients"(facts, listed) {
-    for (const { state, ...name } of listed) {
+    for (const { state, ...name } of listed.filter(({ queue }) => queue !== queues.sagas)) {
       const task = facts.task(name);
-      const requests = { completed: facts.completions(task), canceled: task.cancels };
+      const requests = {
+        completed: facts.completions(task),
+        failed: facts.completions(task, "fail"),
+        canceled: task.cancels,
+      };
       if (!(state in requests)) yield `${labelOf(task)} is ${state}`;
+      const parent = facts.task({ queue: queues.sagas, name: task.name });
+      const inherited = state === "canceled" ? parent.cancels : [];
       for (const [end, attempts] of Object.entries(requests)) {
-        const isPossible = attempts.some(
-          (one) => facts.mayHaveApplied(one) && !facts.isUndone(one),
+        const isPossible = [...attempts, ...inherited].some((one) => facts.mayHold(one));
+        const isCertain = attempts.some(
+          (one) => facts.holds(one) && !facts.mayBeRetried(task, one),
         );
-        const isCertain = attempts.some((one) => isOk(one) && !facts.mayBeUndone(one));
         if (state === end && !isPossible) yield `${labelOf(task)} is ${end} without a request`;
         if (state !== end && isCertain) yield `${labelOf(task)} was ${end}, and is ${state}`;
       }
+    }
+  },
+
+  *"a saga ships or refunds what it has charged"(facts, listed) {
+    for (const { state, ...name } of listed.filter(({ queue }) => queue === queues.sagas)) {
+      const task = facts.task(name);
+      const eventsOf = (step: string) => task.steps.filter((event) => event.step === step);
+      const hasRun = (step: string) => eventsOf(step).length > 0;
+      const isStored = (step: string) =>
+        eventsOf(step).some((event) => event.kind === "returned" && !facts.mayBeForgotten(event));
+      const isCanceled = task.cancels.some((cancel) => facts.mayHold(cancel));
+      const isRight =
+        state === "completed"
+          ? hasRun("ship") && !isStored("refund")
+          : state === "canceled" && isCanceled && (hasRun("refund") || !isStored("charge"));
+      if (!isRight || (isStored("ship") && isStored("refund"))) {
+        const steps = new Set(task.steps.map(({ step }) => step));
+        yield `${labelOf(task)} is ${state} after the steps ${[...steps].join(", ")}`;
+      }
+    }
+  },
+
+  *"a batch counts its tasks, and has its follow-up tasks"(facts, listed) {
+    const { batches } = facts.history;
+    const members = groupBy(facts.tasksOf(queues.batched), batchOf);
+    for (const [id, tasks] of members) {
+      const isKept = tasks.some(({ creates }) => creates.some((create) => facts.holds(create)));
+      if (isKept && !batches.some((batch) => batch.id === id)) yield `${id} is lost`;
+    }
+    for (const { id, state, total, startMs } of batches) {
+      const count = (start: string) => listed.filter(({ name }) => name.startsWith(start)).length;
+      const [successes, finishes] = [count(`${id}.success`), count(`${id}.finish`)];
+      const size = count(`${id}.`) - successes - finishes;
+      if (total !== size) yield `${id} counts ${total} of its ${size} tasks`;
+      if (finishes !== 1 || successes !== Number(state === "completed")) {
+        yield `${id} is ${state}, with ${successes} onSuccess and ${finishes} onFinish`;
+      }
+      // Only a restore can fail a batch whose tasks all complete.
+      const isRestored = facts.history.restores.some(({ backup }) => startMs < backup.endMs);
+      if (state !== "completed" && !(state === "failed" && isRestored)) yield `${id} is ${state}`;
     }
   },
 

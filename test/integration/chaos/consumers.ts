@@ -4,15 +4,16 @@ import {
   createClient,
   createLeaderElector,
   createOwner,
+  defineTask,
   type Worker,
   type WorkerTask,
 } from "../../../src/clients/typescript/index.ts";
-import { type Delivery, leaseMs, locks, queues, type Term } from "./history.ts";
+import { type Delivery, leaseMs, locks, queues, type StepEvent, type Term } from "./history.ts";
 import { Loops } from "./loops.ts";
 import type { Dice } from "./plan.ts";
 import type { Recorder } from "./recorder.ts";
 
-const { streamed, limited, quiet, ...unlimited } = queues;
+const { streamed, limited, quiet, sagas, ...unlimited } = queues;
 const ttlSeconds = 2;
 /** The time between two checks of who holds the locks, ms. */
 const sampleMs = 50;
@@ -26,17 +27,21 @@ export class Consumers {
   private readonly recorder: Recorder;
   private readonly dice: Dice;
   private readonly loops: Loops;
-  private readonly worker: Worker;
+  private readonly workers: readonly Worker[];
 
   /** @param endpoints - the gRPC addresses of the nodes */
   constructor(recorder: Recorder, dice: Dice, endpoints: readonly string[]) {
     this.recorder = recorder;
     this.dice = dice;
     this.loops = new Loops(recorder);
-    for (let i = 0; i < 6; i++) this.loops.start(0, () => this.work(Object.values(unlimited), 50));
+    for (let i = 0; i < 8; i++) this.loops.start(0, () => this.work(Object.values(unlimited), 50));
     for (let i = 0; i < 4; i++) this.loops.start(0, () => this.work([limited], 300));
-    this.worker = this.streamWorker(endpoints);
-    this.worker.start().catch((error) => recorder.error(`the worker did not start: ${error}`));
+    this.workers = [this.streamWorker(endpoints), this.sagaWorker(), this.sagaWorker()];
+    for (const worker of this.workers) {
+      worker.on("waiting", () => undefined);
+      worker.on("error", () => undefined);
+      worker.start().catch((error) => recorder.error(`a worker did not start: ${error}`));
+    }
     for (let i = 0; i < 2; i++) {
       this.candidate();
       this.member();
@@ -44,7 +49,8 @@ export class Consumers {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([this.loops.stop(), this.worker.stop({ graceSeconds: 1 })]);
+    const stops = this.workers.map((worker) => worker.stop({ graceSeconds: 1 }));
+    await Promise.all([this.loops.stop(), ...stops]);
   }
 
   /** Workers misbehave only until the faults end. */
@@ -58,7 +64,8 @@ export class Consumers {
     if (outcome !== "ok") await this.loops.sleep(500);
     if (delivery === null) return;
     await sleep(this.misbehaves(0.015) ? leaseMs + 500 : this.dice.between(0, workMs));
-    await this.recorder.settle(delivery, this.misbehaves(0.08) ? "nack" : "complete");
+    const end = delivery.queue === unlimited.revised && this.misbehaves(0.4) ? "fail" : "complete";
+    await this.recorder.settle(delivery, this.misbehaves(0.08) ? "nack" : end);
   }
 
   private streamWorker(endpoints: readonly string[]): Worker {
@@ -85,9 +92,39 @@ export class Consumers {
       const settles = byLease.get(leaseOf(task))?.settles ?? [];
       if (settles[0]) settles[0] = { ...settles[0], outcome: "ok", endMs: recorder.now() };
     });
-    worker.on("waiting", () => undefined);
-    worker.on("error", () => undefined);
     return worker;
+  }
+
+  private sagaWorker(): Worker {
+    const { recorder } = this;
+    const child = defineTask({ name: queues.children });
+    const saga = defineTask({
+      name: sagas,
+      handler: async (name: string, { step, task }) => {
+        const startMs = recorder.now();
+        const run = async (steps: Pick<typeof step, "run">, id: string) => {
+          const event = { queue: sagas, name, step: id, startMs };
+          const record = (kind: StepEvent["kind"], token: number) => {
+            recorder.history.steps.push({ ...event, kind, token, endMs: recorder.now() });
+            return token;
+          };
+          const work = () => sleep(50, record("ran", Number(task.leaseToken)));
+          record("returned", await steps.run(id, work));
+        };
+        await run(step, "charge");
+        try {
+          await step.sleep("pause", "300ms");
+          await step.invoke(child, name);
+          await step.waitFor("approved");
+          await run(step, "ship");
+        } catch (error) {
+          await run(step.cleanup, "refund");
+          throw error;
+        }
+      },
+    });
+    const options = { tasks: [saga], concurrency: 3, leaseSeconds: leaseMs / 1000 };
+    return createClient([...recorder.urls]).createWorker(options);
   }
 
   private candidate(): void {

@@ -2,6 +2,7 @@
 import {
   type Attempt,
   type Cancel,
+  type Change,
   type Create,
   type Delivery,
   type History,
@@ -9,6 +10,7 @@ import {
   leaseMs,
   type Settle,
   type Span,
+  type StepEvent,
   type StoredTask,
   type TaskName,
 } from "./history.ts";
@@ -17,6 +19,8 @@ import {
 export interface TaskFacts extends TaskName {
   readonly creates: Create[];
   readonly cancels: Cancel[];
+  readonly changes: Change[];
+  readonly steps: StepEvent[];
   /** In the order of their tokens. */
   readonly deliveries: Delivery[];
   readonly listed: ListedTask[];
@@ -40,6 +44,8 @@ export class Facts {
     this.history = history;
     for (const create of history.creates) this.add(create).creates.push(create);
     for (const cancel of history.cancels) this.add(cancel).cancels.push(cancel);
+    for (const change of history.changes) this.add(change).changes.push(change);
+    for (const event of history.steps) this.add(event).steps.push(event);
     for (const task of history.listed ?? []) this.add(task).listed.push(task);
     for (const delivery of [...history.deliveries].sort((a, b) => a.token - b.token)) {
       this.add(delivery).deliveries.push(delivery);
@@ -55,7 +61,8 @@ export class Facts {
 
   task({ queue, name }: TaskName): TaskFacts {
     const known = this.byLabel.get(labelOf({ queue, name }));
-    return known ?? { queue, name, creates: [], cancels: [], deliveries: [], listed: [] };
+    const requests = { creates: [], cancels: [], changes: [] };
+    return known ?? { queue, name, ...requests, steps: [], deliveries: [], listed: [] };
   }
 
   tasksOf(queue: string): readonly TaskFacts[] {
@@ -85,11 +92,38 @@ export class Facts {
     return Math.min(...this.history.restores.map(({ atMs }) => atMs).filter((atMs) => atMs > ms));
   }
 
-  /** The task's attempts to complete that may have taken effect. */
-  completions({ deliveries }: TaskFacts): readonly Settle[] {
+  /** Whether a request may have taken effect, and may have survived the restores before `byMs`. */
+  mayHold(attempt: Attempt, byMs?: number): boolean {
+    return this.mayHaveApplied(attempt) && !this.isUndone(attempt, byMs);
+  }
+
+  /** Whether a request has taken effect, and has survived the restores before `byMs`. */
+  holds(attempt: Attempt, byMs?: number): boolean {
+    return isOk(attempt) && !this.mayBeUndone(attempt, byMs);
+  }
+
+  /** Whether a restore may have taken away the step that a handler saw, before `byMs`. */
+  mayBeForgotten({ startMs, endMs }: StepEvent, byMs?: number): boolean {
+    // A handler can outlive a restore, and then still has the steps of the old cluster.
+    return this.mayBeUndone({ endMs: Math.min(endMs, this.nextRestore(startMs) - 1) }, byMs);
+  }
+
+  /** The task's attempts to finish in this way that may have taken effect. */
+  completions({ deliveries }: TaskFacts, action: Settle["action"] = "complete"): readonly Settle[] {
     return deliveries
       .flatMap(({ settles }) => settles)
-      .filter((settle) => settle.action === "complete" && this.mayHaveApplied(settle));
+      .filter((settle) => settle.action === action && this.mayHaveApplied(settle));
+  }
+
+  /** Whether a retry may have made the task ready again after a settle, and before `byMs`. */
+  mayBeRetried({ changes }: TaskFacts, settle: Attempt, byMs = Number.POSITIVE_INFINITY): boolean {
+    return changes.some(
+      (retry) =>
+        retry.action === "retry" &&
+        this.mayHold(retry, byMs) &&
+        retry.startMs < byMs &&
+        (!isOk(retry) || retry.endMs > settle.startMs),
+    );
   }
 
   /** Whether the task's webhook has been called since its last delivery. */

@@ -4,7 +4,7 @@
  * arrived, so a slow machine only widens spans, and a wider span never causes a violation.
  *
  * A task is identified by its queue and its *name*, which is its payload. Unlike the id, the name is
- * known even if the create got no response.
+ * known even if the create got no response. An edit changes the payload to `<name>#<version>`.
  */
 
 export const queues = {
@@ -20,6 +20,16 @@ export const queues = {
   /** Has a webhook, and is copied to `copies`. */
   originals: "originals",
   copies: "copies",
+  /** Its tasks are edited, retried and purged, and some fail. */
+  revised: "revised",
+  /** Its tasks have steps and one child each, and some are canceled. */
+  sagas: "sagas",
+  /** A child has the name of its parent. */
+  children: "children",
+  /** Its tasks belong to batches, and are named `<batch>.<number>`. */
+  batched: "batched",
+  /** Its tasks are named `<batch>.success` and `<batch>.finish`. */
+  followUps: "followUps",
   /** Used only after the faults, by claims that wait while nothing else happens. */
   quiet: "quiet",
 } as const;
@@ -67,14 +77,42 @@ export interface Create extends NewTask, Attempt {
 
 export interface Cancel extends TaskName, Attempt {}
 
+/** A retry or purge that has changed no task is `rejected`. A task is retried at most once. */
+export interface Change extends TaskName, Attempt {
+  readonly action: "edit" | "retry" | "purge";
+  /** What an edit sets, counted from 1. */
+  readonly version?: number;
+}
+
+/**
+ * A step's function has run, or the step has returned to the handler. The span starts with the
+ * handler. The steps are `charge`, `ship`, and the cleanup `refund`.
+ */
+export interface StepEvent extends TaskName, Span {
+  readonly kind: "ran" | "returned";
+  readonly step: string;
+  /** The step's result, which is the lease token under which its function ran. */
+  readonly token: number;
+}
+
+/** A batch at the end of the run. */
+export interface Batch {
+  readonly id: string;
+  readonly state: string;
+  readonly total: number;
+  /** When its first create request was sent. */
+  readonly startMs: number;
+}
+
 export interface Settle extends Attempt {
-  readonly action: "complete" | "nack";
+  readonly action: "complete" | "fail" | "nack";
 }
 
 /** A claim that returned a task. On a stream, it starts when the worker does. */
 export interface Delivery extends TaskName, Span {
   readonly id: string;
   readonly token: number;
+  readonly version?: number | undefined;
   readonly settles: Settle[];
 }
 
@@ -99,6 +137,7 @@ export interface Restore {
 export interface StoredTask extends TaskName {
   readonly id: string;
   readonly state: string;
+  readonly version?: number | undefined;
 }
 
 /** An entry of the final list, and the response to reading its id. */
@@ -116,6 +155,9 @@ export interface History {
   readonly restores: Restore[];
   readonly creates: Create[];
   readonly cancels: Cancel[];
+  readonly changes: Change[];
+  readonly steps: StepEvent[];
+  batches: Batch[];
   readonly deliveries: Delivery[];
   readonly emptyClaims: EmptyClaim[];
   readonly terms: Term[];
@@ -135,6 +177,9 @@ export function emptyHistory(originMs: number): History {
     restores: [],
     creates: [],
     cancels: [],
+    changes: [],
+    steps: [],
+    batches: [],
     deliveries: [],
     emptyClaims: [],
     terms: [],
@@ -142,6 +187,11 @@ export function emptyHistory(originMs: number): History {
     listed: null,
     errors: [],
   };
+}
+
+/** The batch of a task in `batched` or `followUps`. */
+export function batchOf({ name }: TaskName): string {
+  return name.slice(0, name.indexOf("."));
 }
 
 /** The name of a schedule's task. @param unixMs - its scheduled time */

@@ -1,13 +1,20 @@
-/** The producers of a chaos run, one per feature. Together they create about 12 tasks per second. */
+/** The producers of a chaos run, one per feature. Together they create about 20 tasks per second. */
 import {
   type Client,
   createClient,
   type QuorumQError,
 } from "../../../src/clients/typescript/index.ts";
-import { type NewTask, queues } from "./history.ts";
+import {
+  type Attempt,
+  type Change,
+  limit,
+  type NewTask,
+  queues,
+  type TaskName,
+} from "./history.ts";
 import { Loops } from "./loops.ts";
 import type { Dice } from "./plan.ts";
-import { type Recorder, requestOf, type TaskJson } from "./recorder.ts";
+import { type Recorder, type Reply, requestOf, type TaskJson } from "./recorder.ts";
 
 const retryMs = 400;
 /** A diamond: the predecessors of each step. */
@@ -20,6 +27,10 @@ export class Producers {
   private readonly stream: Client;
   /** The newest task of each key in the ordered queue. */
   private readonly tails = new Map<string, string>();
+  /** The last attempt to approve each saga, by its name. */
+  readonly approvals = new Map<string, Attempt | null>();
+  /** When each batch was first requested, by its id. */
+  readonly batches = new Map<string, number>();
 
   /** @param endpoints - the gRPC addresses of the nodes */
   constructor(recorder: Recorder, dice: Dice, endpoints: readonly string[]) {
@@ -35,6 +46,10 @@ export class Producers {
     this.loops.start(1_500, (n) => this.workflow(n));
     this.loops.start(5_000, (n) => this.burst(n));
     this.loops.start(500, (n) => this.ordered(n));
+    this.loops.start(500, (n) => this.saga(n));
+    this.loops.start(1_500, (n) => this.batch(n));
+    for (const lane of ["x", "y"]) this.loops.start(0, (n) => this.revise(`${lane}${n}`));
+    this.loops.start(1_000, () => this.editSettings());
   }
 
   async stop(): Promise<void> {
@@ -47,9 +62,22 @@ export class Producers {
     const { recorder, dice } = this;
     const task = { queue: queues.plain, name: `p${n}`, delayMs: dice.pick([0, 0, 3_000]) };
     const { body } = await recorder.create(task, { priority: dice.between(0, 2) });
-    if (body === null || !dice.chance(0.4)) return;
-    const { body: _, ...attempt } = await recorder.send(`POST /tasks/${body.id}/cancel`);
-    recorder.history.cancels.push({ queue: task.queue, name: task.name, ...attempt });
+    if (body !== null && dice.chance(0.4)) await this.cancel(task, body.id);
+  }
+
+  private async cancel({ queue, name }: TaskName, id: string): Promise<void> {
+    const { body: _, ...attempt } = await this.recorder.send(`POST /tasks/${id}/cancel`);
+    this.recorder.history.cancels.push({ queue, name, ...attempt });
+  }
+
+  /** Repeats an idempotent request until it succeeds, or a restore has removed its subject. */
+  private async insist<Body>(send: () => Promise<Reply<Body>>): Promise<Reply<Body> | null> {
+    while (!this.loops.isStopped) {
+      const reply = await send();
+      if (reply.outcome === "ok" || reply.code === "not_found") return reply;
+      await this.loops.sleep(retryMs);
+    }
+    return null;
   }
 
   private async streamed(n: number): Promise<void> {
@@ -79,11 +107,78 @@ export class Producers {
     const tail = this.tails.get(key);
     const task = { queue: queues.ordered, name: `e${n}`, key, after: tail ? [tail] : [] };
     this.tails.set(key, task.name);
-    while (!this.loops.isStopped) {
-      const { outcome } = await this.recorder.create(task, { idempotencyKey: task.name });
-      if (outcome === "ok") return;
-      await this.loops.sleep(retryMs);
-    }
+    await this.insist(() => this.recorder.create(task, { idempotencyKey: task.name }));
+  }
+
+  private async saga(n: number): Promise<void> {
+    const { recorder, dice } = this;
+    const task = { queue: queues.sagas, name: `g${n}` };
+    this.approvals.set(task.name, null);
+    const reply = await this.insist(() => recorder.create(task, { idempotencyKey: task.name }));
+    await this.loops.sleep(dice.between(0, 600));
+    this.approvals.set(task.name, await this.insist(() => this.approve(task.name)));
+    if (reply?.body && dice.chance(0.3)) await this.cancel(task, reply.body.id);
+  }
+
+  approve(saga: string): Promise<Reply<object>> {
+    const signal = { idempotencyKey: saga, name: "approved", signalId: "once" };
+    return this.recorder.send("POST /signals", signal);
+  }
+
+  private async batch(n: number): Promise<void> {
+    const { recorder } = this;
+    const id = `batch${n}`;
+    const followUp = (end: string) => requestOf({ queue: queues.followUps, name: `${id}.${end}` });
+    const batch = { id, onSuccess: followUp("success"), onFinish: followUp("finish") };
+    this.batches.set(id, recorder.now());
+    await this.insist(() => recorder.send("POST /batches", batch));
+    const add = (name: string) =>
+      this.insist(() =>
+        recorder.create({ queue: queues.batched, name }, { batchId: id, idempotencyKey: name }),
+      );
+    await Promise.all([0, 1, 2, 3].map((i) => add(`${id}.${i}`)));
+    await this.insist(() => recorder.send(`POST /batches/${id}/close`));
+  }
+
+  /** Creates a task, and edits, retries and purges it, whatever state it has reached by then. */
+  private async revise(name: string): Promise<void> {
+    const { recorder, dice } = this;
+    const task = { queue: queues.revised, name };
+    const { body } = await recorder.create({ ...task, delayMs: dice.pick([0, 1_000]) });
+    if (body === null) return this.loops.sleep(retryMs);
+    const change = async (
+      action: Change["action"],
+      route: string,
+      request: object,
+      version = 0,
+    ) => {
+      type Counts = { readonly retried?: number; readonly purged?: number };
+      await this.loops.sleep(dice.between(0, 400));
+      const { body: counts, ...attempt } = await recorder.send<Counts>(`POST ${route}`, request);
+      const outcome = (counts?.retried ?? counts?.purged) === 0 ? "rejected" : attempt.outcome;
+      recorder.history.changes.push({ ...task, ...attempt, outcome, action, version });
+    };
+    const [path, ids] = [`/tasks/${body.id}`, [body.id]];
+    const edit = (n: number) => change("edit", `${path}/update`, { payload: `${name}#${n}` }, n);
+    const finished = { ids, states: ["failed", "completed"] };
+    await edit(1);
+    await Promise.all([
+      edit(2),
+      dice.chance(0.5)
+        ? change("retry", `${path}/retry`, {})
+        : change("retry", `/queues/${task.queue}/retry`, finished),
+      dice.chance(0.3) && change("purge", `/queues/${task.queue}/purge`, { ids }),
+    ]);
+  }
+
+  /** Changes settings while tasks wait under them, but never beyond what the checker allows. */
+  private async editSettings(): Promise<void> {
+    const { recorder, dice } = this;
+    const concurrency = dice.between(2, limit.concurrency);
+    await recorder.send("PUT /limits/shared", { ...limit, concurrency });
+    const queue = dice.pick([queues.plain, queues.revised, queues.batched, queues.children]);
+    const limits = dice.pick([[], ["wide"]]);
+    await recorder.send(`PUT /queues/${queue}`, { maxAttempts: 1_000, limits });
   }
 
   private async unique(n: number): Promise<void> {

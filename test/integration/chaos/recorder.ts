@@ -24,6 +24,8 @@ const expectedErrors: Readonly<Record<string, Outcome>> = {
   lease_lost: "rejected",
   not_found: "rejected",
   already_settled: "rejected",
+  precondition_failed: "rejected",
+  batch_closed: "rejected",
   unknown_outcome: "unknown",
 };
 /** Longer than the longest wait of a claim. */
@@ -55,8 +57,9 @@ export interface Reply<Body> extends Attempt {
 
 export function storedTask(task: TaskJson): StoredTask {
   const { id, queue, state, schedule, scheduledAt = "" } = task;
-  const name = schedule ? runName(schedule, Date.parse(scheduledAt)) : String(task.payload);
-  return { id, queue, name, state };
+  if (schedule) return { id, queue, name: runName(schedule, Date.parse(scheduledAt)), state };
+  const [name = "", version] = String(task.payload).split("#");
+  return { id, queue, name, state, version: version ? Number(version) : undefined };
 }
 
 export class Recorder {
@@ -142,9 +145,9 @@ export class Recorder {
     const reply = await this.send<TaskJson>("POST /tasks/claim", request);
     if (reply.body === null) return { ...reply, body: null };
     const { startMs, endMs, body } = reply;
-    const { id, queue, name } = storedTask(body);
+    const { id, queue, name, version } = storedTask(body);
     const token = Number(body.leaseToken);
-    const delivery = { id, queue, name, token, startMs, endMs, settles: [] };
+    const delivery = { id, queue, name, version, token, startMs, endMs, settles: [] };
     this.history.deliveries.push(delivery);
     return { ...reply, body: delivery };
   }
@@ -152,9 +155,13 @@ export class Recorder {
   /** Sends a settle once. If it fails, the lease expires. */
   async settle({ id, token, settles }: Delivery, action: Settle["action"]): Promise<void> {
     const leaseToken = String(token);
+    const end =
+      action === "fail"
+        ? { state: "failed", error: "planned" }
+        : { state: "completed", result: {} };
     const { startMs, endMs, outcome, code } = await (action === "nack"
       ? this.send(`POST /tasks/${id}/nack`, { leaseToken })
-      : this.send(`POST /tasks/${id}/result`, { leaseToken, state: "completed", result: {} }));
+      : this.send(`POST /tasks/${id}/result`, { leaseToken, ...end }));
     settles.push({ action, startMs, endMs, outcome, code });
   }
 }

@@ -11,6 +11,8 @@ import { checkHistory, idleMs, type Violation } from "./check.ts";
 import { Consumers } from "./consumers.ts";
 import { Facts } from "./facts.ts";
 import {
+  type Attempt,
+  type Batch,
   type History,
   type ListedTask,
   limit,
@@ -69,16 +71,22 @@ export async function runChaos(options: RunOptions): Promise<RunResult> {
   return { violations, report: lines.join("\n  ") };
 }
 
-function summary({ faults, listed, deliveries, creates, terms }: History): string {
+function summary(history: History): string {
+  const { faults, listed, deliveries, creates, terms, changes, steps, batches } = history;
+  const count = (action: string) =>
+    changes.filter((change) => change.action === action && change.outcome === "ok").length;
   const stops = faults.filter(({ text }) => text.startsWith("permitted stop")).length;
   const failed = creates.filter(({ outcome, code }) => outcome !== "ok" && code !== "kept");
   return [
-    `${faults.length - stops} steps`,
+    `${faults.length - stops} faults and operations`,
     `${stops} permitted stops`,
     `${listed?.length ?? 0} tasks`,
     `${deliveries.length} deliveries`,
     `${failed.length} failed creates`,
     `${terms.length} terms`,
+    `${steps.filter(({ kind }) => kind === "ran").length} steps`,
+    `${batches.length} batches`,
+    `${count("edit")} edits, ${count("retry")} retries, ${count("purge")} purges`,
   ].join(", ");
 }
 
@@ -116,6 +124,7 @@ class Run {
     history.healedMs = recorder.now();
 
     await producers.stop();
+    await this.finishInterrupted(producers);
     await this.drain();
     await consumers.stop();
     await this.claimQuietly();
@@ -155,6 +164,7 @@ class Run {
       $webhook: { backoffPolicy: "fixed", backoffSeconds: 1 },
     };
     await this.request("PUT /limits/shared", limit);
+    await this.request("PUT /limits/wide", { concurrency: 4 });
     for (const queue of [...Object.values(queues), "$webhook"]) {
       await this.request(`PUT /queues/${queue}`, { maxAttempts: 1_000, ...settings[queue] });
     }
@@ -164,6 +174,32 @@ class Run {
       const task = { queue: queues.scheduled, payload: name };
       await this.request(`PUT /schedules/${name}`, { ...task, ...rule });
     }
+  }
+
+  /**
+   * Repeats the approvals and closes that were interrupted, or that a restore may have undone, and
+   * waits for the batches. A saga whose acknowledged approval was lost keeps its queue from draining.
+   */
+  private async finishInterrupted(producers: Producers): Promise<void> {
+    const { recorder } = this;
+    const facts = new Facts(recorder.history);
+    const isFinal = ({ outcome, code = "" }: Attempt) =>
+      outcome === "ok" || ["not_found", "already_settled"].includes(code);
+    for (const [name, approval] of producers.approvals) {
+      if (approval && facts.holds(approval)) continue;
+      await recorder.eventually(`${name} is approved`, () => producers.approve(name).then(isFinal));
+    }
+    type Batches = { readonly batches: readonly (Batch & { readonly finishedAt?: string })[] };
+    await recorder.eventually("the batches finish", async () => {
+      const { batches } = await this.request<Batches>("GET /batches?limit=1000");
+      recorder.history.batches = batches.map(({ id, state, total }) => {
+        return { id, state, total, startMs: producers.batches.get(id) ?? 0 };
+      });
+      for (const { id, state } of batches) {
+        if (state === "open") await recorder.send(`POST /batches/${id}/close`);
+      }
+      return batches.every(({ finishedAt }) => finishedAt);
+    });
   }
 
   /** Waits until schedules and locks have resumed, and then until no task is left unfinished. */
