@@ -74,7 +74,7 @@ function endAttempt(model: Model, task: Task, cause: Cause, delaySeconds?: numbe
   model.enqueue(task, cause, model.now + chosen);
 }
 
-/** queues.md, `requeueExpiredLeases`: the attempt is refunded, and there is no backoff. */
+/** single-shard-queues.md, "Expired leases": the attempt is refunded, and there is no backoff. */
 function requeue(model: Model, task: Task): void {
   task.attempts--;
   model.move(task, "leaseExpiry", "ready");

@@ -1,4 +1,4 @@
-/** queues.md, `maxCompleted` and `maxFailed`: only the newest finished tasks are retained. */
+/** single-shard-queues.md, "Retention by count": only the newest finished tasks are retained. */
 import { neededUntil } from "./children.ts";
 import type { Feature } from "./model.ts";
 import { deleteAfter } from "./retention.ts";

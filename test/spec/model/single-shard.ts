@@ -1,4 +1,4 @@
-/** queues.md, "Single-shard queues": where their tasks are, their order, and who may feed them. */
+/** single-shard-queues.md: where their tasks are, their order, and who may feed them. */
 import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { Difference, type Feature } from "./model.ts";

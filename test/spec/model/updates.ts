@@ -1,4 +1,4 @@
-/** tasks.md, "Attributes" and "Updating a task". */
+/** tasks.md, "Metadata" and "Updating a task". */
 import { isDeepStrictEqual } from "node:util";
 import { type Call, Difference, type Feature } from "./model.ts";
 import type { Task } from "./task.ts";
