@@ -1,6 +1,6 @@
 /**
  * Conventions that the linter cannot check: pure code, unique exported names,
- * and that the documentation lists exactly the routes, errors, metrics and settings of the code.
+ * and that the hand-written parts of the documentation match the code.
  */
 
 import assert from "node:assert/strict";
@@ -14,8 +14,6 @@ import { operations } from "../src/engine/queue/transition.ts";
 import { parseConfig } from "../src/server/config/config.ts";
 import { configKeyNames, envName } from "../src/server/config/keys.ts";
 import { nonKeyVariables } from "../src/server/config/sources.ts";
-import { allRoutes } from "../src/server/edge/http/routes/index.ts";
-import { features } from "../src/server/node/features.ts";
 import { markdownFiles } from "./markdown.ts";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
@@ -308,7 +306,8 @@ describe("docs", () => {
   });
 
   test("every error code has its row with its HTTP status, and every row has its code", () => {
-    const rows = [...docs.matchAll(/^\| *`?([a-z_]+)`? *\| *(\d{3})\b/gm)];
+    const page = read("src/docs/reference/errors.md");
+    const rows = [...page.matchAll(/^\| *`?([a-z_]+)`? *\| *(\d{3})\b/gm)];
     const documented = new Map(rows.map((match) => [match[1] ?? "", Number(match[2])]));
     for (const [code, { http }] of Object.entries(errorCodes)) {
       assert.equal(documented.get(code), http, `errors.md: row of ${code}`);
@@ -317,7 +316,7 @@ describe("docs", () => {
       assert.ok(Object.hasOwn(errorCodes, code), `a row for an unknown code: ${code}`);
   });
 
-  test("the reference's configuration is complete, and its environment names exist", () => {
+  test("the reference's configuration is valid, and its environment names exist", () => {
     const blocks = [
       ...read("src/docs/reference/configuration.md").matchAll(/^```yaml\n([\s\S]*?)^```/gm),
     ]
@@ -334,18 +333,6 @@ describe("docs", () => {
     }
   });
 
-  test("every route has its row in the reference, and every row has its route", () => {
-    // A row may name several routes: "GET /livez /readyz", "POST /queues/:command/pause, /resume".
-    const rows = [...docs.matchAll(/^\| (GET|POST|PUT|DELETE) ([^|]+?) \|/gm)];
-    const named = rows.flatMap(([, method = "", text = ""]) => {
-      const [first = "", ...more] = text.match(/\/\S*[^\s,]/g) ?? [];
-      const folder = first.slice(0, first.lastIndexOf("/"));
-      return [first, ...more.map((path) => folder + path)].map((path) => `${method} ${path}`);
-    });
-    const actual = allRoutes(features).map(({ endpoint }) => endpoint);
-    assert.deepEqual([...new Set(named)].sort(), [...new Set(actual)].sort());
-  });
-
   test("limits that the docs name exist", () => {
     const named = [...docs.matchAll(/`limits\.([a-zA-Z]+)`/g)].map((match) => match[1] ?? "");
     for (const name of named) {
@@ -355,17 +342,14 @@ describe("docs", () => {
     }
   });
 
-  test("every metric has its row, and every row has its metric", () => {
-    const actual = new Set(
-      inSrc.flatMap(({ code }) => captures(code, /["'`](quorumq_[a-z0-9_]+)/g)),
-    );
-    const documented = new Set(captures(docs, /^\| *`?(quorumq_[a-z0-9_]+)/gm));
+  // The generated table has only the metrics that a standalone node registers when it starts.
+  test("every metric that the code names is in the generated table", () => {
+    const named = inSrc.flatMap(({ code }) => captures(code, /["'`](quorumq_[a-z0-9_]+)/g));
+    const generated = new Set(captures(docs, /^\| `(quorumq_[a-z0-9_]+)/gm));
     assert.deepEqual(
-      [...actual].filter((name) => !documented.has(name)).sort(),
+      named.filter((name) => !generated.has(name)),
       [],
-      "metrics without a row",
     );
-    assert.deepEqual([...documented].filter((name) => !actual.has(name)).sort(), [], "dead rows");
   });
 });
 
