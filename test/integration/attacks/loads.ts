@@ -527,7 +527,7 @@ export const coreLoads: Readonly<Record<string, Load>> = {
       newest: ({ tenant }) => tenant.send("GET /tasks?state=delayed&order=newest&limit=1000"),
     },
   },
-  batches: {
+  bulk: {
     actions: { create: ({ tenant }) => tenant.create(batchItems, () => ({ queue: "attacked" })) },
   },
   frames: {
