@@ -547,7 +547,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.leases.extend(held, undefined);
   }
 
-  private runWaiting(): void {
+  /**
+   * A task that has waited too long starts once its lease is confirmed, and may then block the event
+   * loop. The worker yields first, so that the heartbeat follows the results of earlier handlers on the
+   * stream. Otherwise these could still be unsent, and their leases would expire.
+   * @param flushedStarts - the value of `starts`, if the worker has just yielded
+   */
+  private runWaiting(flushedStarts = -1): void {
     let isRefreshDue = false;
     while (
       this.running + this.slotHolders.size < this.concurrency + this.spareSlots &&
@@ -557,11 +563,14 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       if (held === undefined) break;
       const nowMs = this.effects.clock.monotonicMs();
       if (this.startedBytes >= constants.clientStartBytes) this.yieldToSocket();
-      else if (!this.mayStart(held, nowMs)) {
+      else if (this.mayStart(held, nowMs)) {
+        if (this.shared?.take() === false) break;
+        this.startHandler(this.waiting.shift() as LeasedTask, nowMs);
+      } else if (flushedStarts !== this.starts) this.yieldToSocket();
+      else {
         this.confirm(this.waiting.shift() as LeasedTask, true);
         isRefreshDue = true;
-      } else if (this.shared?.take() === false) break;
-      else this.startHandler(this.waiting.shift() as LeasedTask, nowMs);
+      }
     }
     if (isRefreshDue) this.leases.refresh(this.effects.clock.monotonicMs());
   }
@@ -611,7 +620,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       timers.soon(() => {
         this.isYielding = false;
         this.startedBytes = 0;
-        this.runWaiting();
+        this.runWaiting(this.starts);
       }),
     );
   }

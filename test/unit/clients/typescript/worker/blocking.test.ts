@@ -77,6 +77,19 @@ for (const [kind, options] of Object.entries({
   });
 }
 
+test("the result of a handler that has blocked is sent before the next one can block", async () => {
+  const handler = () => {
+    effects.nowMs += 200_000;
+  };
+  await start(handler, { concurrency: 2, leaseSeconds: 300, manual: true });
+  await deliver([{}, {}]);
+  await server.until(() => results().length === 2);
+  assert.deepEqual(
+    server.settles.map(({ kind }) => kind),
+    ["result_batch", "heartbeat", "result_batch"],
+  );
+});
+
 test("a task that arrived while the worker was blocked does not start if its lease is gone", async () => {
   let starts = 0;
   const worker = await start(() => void starts++, { manual: true });
