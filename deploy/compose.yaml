@@ -35,7 +35,7 @@ x-environment: &environment
   RAFT_PEER_GRPC_ADDRS: n1=${PUBLIC_HOST:-127.0.0.1}:9092,n2=${PUBLIC_HOST:-127.0.0.1}:9093,n3=${PUBLIC_HOST:-127.0.0.1}:9094
   QUORUMQ_RAFT_SECRET: ${QUORUMQ_RAFT_SECRET:?set it in deploy/.env, as shown at the top of this file}
   # Enough shards to spread over more nodes later. An existing cluster keeps its number.
-  QUORUMQ_STORAGE_INITIAL_SHARDS: "12"
+  QUORUMQ_STORAGE_INITIAL_SHARDS: ${QUORUMQ_STORAGE_INITIAL_SHARDS:-12}
   QUORUMQ_REPLICAS: "3"
   # Forward instead of redirecting, because the addresses above work only from the host.
   QUORUMQ_ROUTING: forward

@@ -153,7 +153,7 @@ describe("containers", needsDocker, () => {
     const single = "docker compose -f deploy/compose.single.yaml exec quorumq";
     const id = (await run(`${single} quorumq enqueue mail '"kept"'`)).trim();
     const commands = commandsOf("compose.single.yaml");
-    assert.equal(commands.length, 4);
+    assert.equal(commands.length, 5);
     for (const command of commands) await run(command);
     const three = "docker compose -f deploy/compose.yaml exec n2 quorumq";
     assert.match(await run(`${three} task get ${id}`), /"kept"/);
