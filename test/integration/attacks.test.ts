@@ -105,7 +105,7 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
     }
     const [longest = 0] = await longestIterations(server.pid, env);
     // This used to take seconds. The limit is generous so that machine load does not matter.
-    assert.ok(longest < 5 * iterationMsMax, `an iteration of ${longest} ms`);
+    assert.ok(longest < 5 * iterationMsMax(), `an iteration of ${longest} ms`);
   },
 
   "id collisions reject no create": async ({ server }) => {

@@ -193,5 +193,5 @@ async function assertHealthy({ id, server, levels, iterationsMs }: Target): Prom
   assert.ok(last <= warm * 1.3 + 32, `memory grew from ${warm} to ${last} MiB`);
   // Other programs on the machine affect timing, so only the long variant checks it.
   const longest = Math.max(...iterationsMs);
-  if (process.env["FUZZ"]) assert.ok(longest <= iterationMsMax, `an iteration of ${longest} ms`);
+  if (process.env["FUZZ"]) assert.ok(longest <= iterationMsMax(), `an iteration of ${longest} ms`);
 }

@@ -8,8 +8,34 @@ import { sized } from "./hostile-frames.ts";
 
 const probe = fileURLToPath(new URL("./event-loop-probe.mjs", import.meta.url));
 
-/** Maximum CPU time of an event-loop iteration, plus one tick of kernel accounting delay. */
-export const iterationMsMax = 20 + 4;
+/** Returns the CPU time of a fixed piece of work, ms: the best of several attempts. */
+function calibrationMs(): number {
+  const attempt = () => {
+    const before = process.cpuUsage();
+    const rows = new Map<string, Buffer>();
+    for (let i = 0; i < 200_000; i++) rows.set(`key-${i % 2_000}`, Buffer.from(`value-${i}`));
+    const { user, system } = process.cpuUsage(before);
+    return (user + system) / 1000;
+  };
+  return Math.min(...Array.from({ length: 5 }, attempt));
+}
+
+/**
+ * The bound of 20 ms was set on an AMD EPYC. This is half the calibration's time on the Xeon of the
+ * benchmarks, which is about half as fast.
+ */
+const referenceMs = 50;
+
+let slowdown: number | undefined;
+
+/**
+ * Returns the maximum CPU time of an event-loop iteration, ms: 20, or in proportion more on a machine
+ * that is slower than the reference, plus one tick of kernel accounting delay.
+ */
+export function iterationMsMax(): number {
+  slowdown ??= Math.max(1, calibrationMs() / referenceMs);
+  return 20 * slowdown + 4;
+}
 
 export const tokens = {
   attacker: `attacker-${"x".repeat(32)}`,

@@ -69,7 +69,7 @@ async function attackWithFrames({ url, pid, ports }: Server, probe: Env): Promis
     assert.equal(response !== null, isAnswered, name);
     const iterations = await longestIterations(pid, probe);
     console.log(`${name}: longest iterations ${iterations.slice(0, 3).join(", ")} ms`);
-    if ((iterations[0] ?? 0) > iterationMsMax)
+    if ((iterations[0] ?? 0) > iterationMsMax())
       slow.push(`${name}: ${iterations.slice(0, 5).join(", ")} ms`);
   }
   assert.deepEqual(slow, []);

@@ -69,7 +69,7 @@ async function measure(name: string, work: (attempt: number) => Promise<unknown>
     longest.push((await longestIterations(server.pid, env))[0] ?? 0);
   }
   console.log(`${name}: longest iteration ${longest.join(" ms, then ")} ms`);
-  const boundMs = (largeCommands.test(name) ? 3 : 1) * iterationMsMax;
+  const boundMs = (largeCommands.test(name) ? 3 : 1) * iterationMsMax();
   if (Math.min(...longest) > boundMs) slow.push(`${name}: ${longest.join(", ")} ms`);
 }
 
