@@ -82,6 +82,15 @@ function memoryMb(pid: number): number {
   return Math.round((Number(kib) * 1024) / 1e6);
 }
 
+/** Waits until a process uses less than a tenth of a core. A node is ready before its start has ended. */
+async function untilIdle(pid: number): Promise<void> {
+  const cpuTicks = () => {
+    const [user, system] = readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13);
+    return Number(user) + Number(system);
+  };
+  for (let before = -10; cpuTicks() - before >= 10; await sleep(1_000)) before = cpuTicks();
+}
+
 /** Runs a command without a time limit. @returns the peak memory of the command and of the node */
 async function measure(args: readonly string[], env: Env, node?: Server) {
   const fromMs = performance.now();
@@ -130,6 +139,7 @@ test(title, requires({ name: "Linux", isPresent: process.platform === "linux" })
   // Restart, because memory freed after the creates would hide what the backup uses.
   await stop();
   running = await start(path);
+  await untilIdle(running.pid);
   const beforeMb = memoryMb(running.pid);
   const backup = await measure(["backup", file], reaching(running), running);
   const { size } = statSync(file);
