@@ -119,7 +119,9 @@ test(
       let placement = await client.cluster.getPlacement();
       while (!placement.isSettled) placement = await client.cluster.getPlacement();
       const held = placement.nodes.map((node) => node.replicas);
-      assert.deepEqual(held, new Array(replicas).fill(36 / replicas));
+      // Twelve shards have three replicas each, and shard 0 five if there are enough nodes.
+      const expected = replicas === 3 ? [12, 12, 12] : [6, 6, 6, 6, 7, 7];
+      assert.deepEqual(held.sort(), expected, JSON.stringify(placement));
       assert.equal((await client.queues.get("mail")).ready, created);
     }
   },
