@@ -48,7 +48,7 @@ export class Producers {
     this.loops.start(500, (n) => this.ordered(n));
     this.loops.start(500, (n) => this.saga(n));
     this.loops.start(1_500, (n) => this.batch(n));
-    for (const lane of ["x", "y"]) this.loops.start(0, (n) => this.revise(`${lane}${n}`));
+    for (const lane of ["x", "y", "z"]) this.loops.start(0, (n) => this.revise(`${lane}${n}`));
     this.loops.start(1_000, () => this.editSettings());
   }
 
@@ -144,7 +144,7 @@ export class Producers {
   private async revise(name: string): Promise<void> {
     const { recorder, dice } = this;
     const task = { queue: queues.revised, name };
-    const { body } = await recorder.create({ ...task, delayMs: dice.pick([0, 1_000]) });
+    const { body } = await recorder.create({ ...task, delayMs: dice.pick([0, 0, 1_000]) });
     if (body === null) return this.loops.sleep(retryMs);
     const change = async (
       action: Change["action"],
@@ -153,7 +153,7 @@ export class Producers {
       version = 0,
     ) => {
       type Counts = { readonly retried?: number; readonly purged?: number };
-      await this.loops.sleep(dice.between(0, 400));
+      await this.loops.sleep(dice.between(0, action === "retry" ? 2_000 : 400));
       const { body: counts, ...attempt } = await recorder.send<Counts>(`POST ${route}`, request);
       const outcome = (counts?.retried ?? counts?.purged) === 0 ? "rejected" : attempt.outcome;
       recorder.history.changes.push({ ...task, ...attempt, outcome, action, version });
