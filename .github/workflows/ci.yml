@@ -74,6 +74,10 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        parts: [unit exhaustive spec programs, sim planted, chaos-, soak, integration/]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
@@ -82,4 +86,4 @@ jobs:
           cache: npm
       - run: bash .ci/install-tools nightly
       - run: npm ci
-      - run: npm run test:nightly
+      - run: npm run test:nightly -- ${{ matrix.parts }}
