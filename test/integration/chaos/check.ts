@@ -127,7 +127,7 @@ const rules = {
       for (const stored of task.steps.filter(({ kind }) => kind === "returned")) {
         for (const { kind, step, token, endMs } of task.steps) {
           // A worker that has lost its lease may still run the step, with an older token.
-          const conflicts = kind === "ran" ? token > stored.token : token !== stored.token;
+          const conflicts = kind === "ran" ? token >= stored.token : token !== stored.token;
           if (step !== stored.step || !conflicts || endMs < stored.endMs) continue;
           if (facts.mayBeForgotten(stored, endMs)) continue;
           yield `${step} of ${labelOf(task)} was stored with ${stored.token}, and ${kind} with ${token}`;

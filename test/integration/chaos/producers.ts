@@ -20,6 +20,12 @@ const retryMs = 400;
 /** A diamond: the predecessors of each step. */
 const workflowSteps = { a: [], b: ["a"], c: ["a"], d: ["b", "c"] };
 
+interface BatchRequests {
+  readonly startMs: number;
+  create?: Attempt | null;
+  close?: Attempt | null;
+}
+
 export class Producers {
   private readonly recorder: Recorder;
   private readonly dice: Dice;
@@ -27,10 +33,10 @@ export class Producers {
   private readonly stream: Client;
   /** The newest task of each key in the ordered queue. */
   private readonly tails = new Map<string, string>();
-  /** The last attempt to approve each saga, by its name. */
+  /** The request that ends the wait of each saga, by its name: an approval or a cancel. */
   readonly approvals = new Map<string, Attempt | null>();
-  /** When each batch was first requested, by its id. */
-  readonly batches = new Map<string, number>();
+  /** The requests for each batch, by its id. */
+  readonly batches = new Map<string, BatchRequests>();
 
   /** @param endpoints - the gRPC addresses of the nodes */
   constructor(recorder: Recorder, dice: Dice, endpoints: readonly string[]) {
@@ -65,9 +71,10 @@ export class Producers {
     if (body !== null && dice.chance(0.4)) await this.cancel(task, body.id);
   }
 
-  private async cancel({ queue, name }: TaskName, id: string): Promise<void> {
+  private async cancel({ queue, name }: TaskName, id: string): Promise<Attempt> {
     const { body: _, ...attempt } = await this.recorder.send(`POST /tasks/${id}/cancel`);
     this.recorder.history.cancels.push({ queue, name, ...attempt });
+    return attempt;
   }
 
   /** Repeats an idempotent request until it succeeds, or a restore has removed its subject. */
@@ -116,8 +123,12 @@ export class Producers {
     this.approvals.set(task.name, null);
     const reply = await this.insist(() => recorder.create(task, { idempotencyKey: task.name }));
     await this.loops.sleep(dice.between(0, 600));
+    if (reply?.body && dice.chance(0.15)) {
+      this.approvals.set(task.name, await this.cancel(task, reply.body.id));
+      return;
+    }
     this.approvals.set(task.name, await this.insist(() => this.approve(task.name)));
-    if (reply?.body && dice.chance(0.3)) await this.cancel(task, reply.body.id);
+    if (reply?.body && dice.chance(0.2)) await this.cancel(task, reply.body.id);
   }
 
   approve(saga: string): Promise<Reply<object>> {
@@ -130,14 +141,15 @@ export class Producers {
     const id = `batch${n}`;
     const followUp = (end: string) => requestOf({ queue: queues.followUps, name: `${id}.${end}` });
     const batch = { id, onSuccess: followUp("success"), onFinish: followUp("finish") };
-    this.batches.set(id, recorder.now());
-    await this.insist(() => recorder.send("POST /batches", batch));
+    const requests: BatchRequests = { startMs: recorder.now() };
+    this.batches.set(id, requests);
+    requests.create = await this.insist(() => recorder.send("POST /batches", batch));
     const add = (name: string) =>
       this.insist(() =>
         recorder.create({ queue: queues.batched, name }, { batchId: id, idempotencyKey: name }),
       );
     await Promise.all([0, 1, 2, 3].map((i) => add(`${id}.${i}`)));
-    await this.insist(() => recorder.send(`POST /batches/${id}/close`));
+    requests.close = await this.insist(() => recorder.send(`POST /batches/${id}/close`));
   }
 
   /** Creates a task, and edits, retries and purges it, whatever state it has reached by then. */

@@ -122,6 +122,11 @@ class Run {
     }
     await nemesis.untilSettled();
     history.healedMs = recorder.now();
+    for (const action of ["edit", "retry", "purge"]) {
+      await recorder.eventually(`one ${action} succeeds`, () =>
+        history.changes.some((change) => change.action === action && change.outcome === "ok"),
+      );
+    }
 
     await producers.stop();
     await this.finishInterrupted(producers);
@@ -178,28 +183,34 @@ class Run {
 
   /**
    * Repeats the approvals and closes that were interrupted, or that a restore may have undone, and
-   * waits for the batches. A saga whose acknowledged approval was lost keeps its queue from draining.
+   * waits for the batches. If an acknowledged approval, cancel or close was lost, something never finishes.
    */
   private async finishInterrupted(producers: Producers): Promise<void> {
     const { recorder } = this;
     const facts = new Facts(recorder.history);
+    const holds = (attempt?: Attempt | null) => !!attempt && facts.holds(attempt);
     const isFinal = ({ outcome, code = "" }: Attempt) =>
       outcome === "ok" || ["not_found", "already_settled"].includes(code);
     for (const [name, approval] of producers.approvals) {
-      if (approval && facts.holds(approval)) continue;
+      if (holds(approval)) continue;
       await recorder.eventually(`${name} is approved`, () => producers.approve(name).then(isFinal));
     }
     type Batches = { readonly batches: readonly (Batch & { readonly finishedAt?: string })[] };
     await recorder.eventually("the batches finish", async () => {
       const { batches } = await this.request<Batches>("GET /batches?limit=1000");
       recorder.history.batches = batches.map(({ id, state, total }) => {
-        return { id, state, total, startMs: producers.batches.get(id) ?? 0 };
+        return { id, state, total, startMs: producers.batches.get(id)?.startMs ?? 0 };
       });
       for (const { id, state } of batches) {
-        if (state === "open") await recorder.send(`POST /batches/${id}/close`);
+        const isClosed = holds(producers.batches.get(id)?.close);
+        if (state === "open" && !isClosed) await recorder.send(`POST /batches/${id}/close`);
       }
       return batches.every(({ finishedAt }) => finishedAt);
     });
+    for (const [id, { create }] of producers.batches) {
+      const isListed = recorder.history.batches.some((batch) => batch.id === id);
+      if (holds(create) && !isListed) recorder.error(`${id} was created, and is not listed`);
+    }
   }
 
   /** Waits until schedules and locks have resumed, and then until no task is left unfinished. */

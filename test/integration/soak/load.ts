@@ -75,6 +75,8 @@ export class Load {
   async stopProducing(): Promise<void> {
     this.isOver = true;
     await Promise.all(this.calls);
+    // The schedule must still be running.
+    this.pending.add("scheduled");
   }
 
   close(): Promise<void> {

@@ -36,7 +36,7 @@ const slowSyncMs = 300;
 const calmMs = 15_000;
 const recoveryMs = 120_000;
 /** By how much the median of the last quarter may exceed that of the second. */
-const growthMax = { resource: 1.25, latency: 2 };
+const growthMax = { resource: 1.15, latency: 2 };
 
 const dice = new Dice(seed);
 const disks = SlowDisks.build();
@@ -78,7 +78,8 @@ const restarts: Readonly<Record<string, Fault>> = {
     return () => node.launch();
   },
   async restart(node) {
-    await node.end("SIGTERM");
+    const code = await node.end("SIGTERM");
+    if (code !== 0) failures.push(`${node.id} exited with ${code} after SIGTERM`);
     return () => node.launch();
   },
   async "lost disk"(node) {
