@@ -12,6 +12,7 @@ import { after, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { createClient } from "../../../src/clients/typescript/index.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
 import { httpClient } from "../../http-client.ts";
 import { requires } from "../../prerequisites.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
@@ -19,7 +20,8 @@ import { makeDirectory } from "../process.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 const pauseMs = 30_000;
-const slowestMs = 1_500;
+/** An HTTP request that a node has forwarded to the paused leader fails only with their connection. */
+const slowestMs = { enqueue: 1_500, create: 1_500 + constants.peerIdleMs };
 const ports = [8080, 8081, 8082, 9092, 9093, 9094];
 const grpc = "127.0.0.1:9092,127.0.0.1:9093,127.0.0.1:9094";
 const http = "http://127.0.0.1:8080,http://127.0.0.1:8081,http://127.0.0.1:8082";
@@ -133,7 +135,10 @@ describe("containers", needsDocker, () => {
     await Promise.all([producer.close(), worker.stop()]);
     const summary = Object.entries(slowest).map(([what, ms]) => `${what} ${ms.toFixed()} ms`);
     t.diagnostic(`${made.length} tasks; slowest ${summary.join(", ")}`);
-    assert.ok(Math.max(slowest.enqueue, slowest.create) < slowestMs, `${summary}`);
+    assert.ok(
+      slowest.enqueue < slowestMs.enqueue && slowest.create < slowestMs.create,
+      `${summary}`,
+    );
   });
 
   test("an upgrade with Compose replaces one node at a time", async () => {
