@@ -71,7 +71,8 @@ healthy() { [ "$(docker inspect -f '{{.State.Health.Status}}' "$(run ps -q "$1")
 for node in n1 n2 n3; do wait_for 60 "$node is healthy" healthy "$node"; done
 
 create() { # create <port> <key>: works through any node
-  curl -fsS -m 5 -L -X POST "$base:$1/v1/tasks" -H "$producer" -H 'content-type: application/json' \
+  # A new cluster spreads its leaders, and asks for a retry of the requests that meet a transfer.
+  curl -fsS -m 5 --retry 2 -L -X POST "$base:$1/v1/tasks" -H "$producer" -H 'content-type: application/json' \
     -d "{\"queue\":\"compose\",\"payload\":\"$2\",\"idempotencyKey\":\"$2\"}"
 }
 for i in $(seq 1 60); do create $((8080 + i % 3)) "before-$i" >/dev/null; done
@@ -81,7 +82,13 @@ echo "the leader is $leader: killing its container"
 run kill -s SIGKILL "$leader"
 ports=()
 for n in 1 2 3; do [ "n$n" = "$leader" ] || ports+=($((8079 + n))); done
-wait_for 20 "another node leads" create "${ports[0]}" after-0
+has_leaders() { # has_leaders <port>: whether that node knows a running leader of every shard
+  local status
+  status=$(curl -fsS -m 2 -H "$producer" "$base:$1/v1/raft/status") &&
+    ! grep -qE "\"leaderId\":\"($leader)?\"" <<<"$status"
+}
+for port in "${ports[@]}"; do wait_for 20 "other nodes lead" has_leaders "$port"; done
+create "${ports[0]}" after-0 >/dev/null
 for i in $(seq 1 60); do create "${ports[$((i % 2))]}" "after-$i" >/dev/null; done
 
 claimed=0
