@@ -174,6 +174,8 @@ def test_schedules(client):
     assert schedules.get("s").last_runs[0].task_id == run.task_id
     runs = schedules.backfill("s", from_=START - 48 * HOUR, to=START)
     assert [one.scheduled_at for one in runs] == [START - 47 * HOUR, START - 23 * HOUR]
+    task = client.tasks.get(runs[0].task_id)
+    assert (task.schedule, task.scheduled_at) == ("s", START - 47 * HOUR)
     schedules.delete("s")
     assert list(schedules.list()) == []
 

@@ -207,6 +207,8 @@ class StepTest(StepCase):
             early = step.wait_for("early")
             late = step.wait_for("second", signal="quote", payload=Quote, timeout="1h")
             never = step.wait_for("never", timeout=timedelta(milliseconds=10))
+            with self.assertRaisesRegex(TypeError, "no truth value"):
+                bool(early)
             return [early.payload, late.payload.day.year, never]
 
         self.work(handler, concurrency=1)

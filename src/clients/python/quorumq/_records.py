@@ -87,6 +87,10 @@ class Task:
     tags: tuple[str, ...]
     workflow_id: str | None
     workflow_task: str | None
+    schedule: str | None
+    """The schedule that created the task."""
+    scheduled_at: datetime | None
+    """The time for which that schedule created it, however late it runs."""
     parent_id: str | None
     """The task that invoked this one."""
     batch_id: str | None
@@ -286,6 +290,8 @@ def parse_task(record: Json) -> Task:
         tags=tuple(record.get("tags", ())),
         workflow_id=record.get("workflowId"),
         workflow_task=record.get("workflowTask"),
+        schedule=record.get("schedule"),
+        scheduled_at=_time_of(record, "scheduledAt"),
         parent_id=record.get("parentId"),
         batch_id=record.get("batchId"),
         follows_batch=record.get("followsBatch"),

@@ -82,6 +82,10 @@ class Signal(Generic[T]):
     payload: T
     """None if the signal was sent without one."""
 
+    def __bool__(self) -> bool:
+        # `if signal:` would take an approval with the payload False for granted.
+        raise TypeError("a Signal has no truth value: test `is None` or its `payload`")
+
 
 @dataclass(frozen=True)
 class LoopResult(Generic[T]):
