@@ -4,7 +4,7 @@
  * growing. The node n1 is never restarted, so that a leak has the whole run to show. It needs a
  * build, Linux and `cc`.
  *
- *   --minutes 120   duration, at least 4
+ *   --minutes 120   duration; a run of less than half an hour ends before anything levels off
  *   --rate 100      plain tasks per second
  *   --seed 4711     selects the faults; default: random
  */
