@@ -257,7 +257,8 @@ export class MemorySteps implements StepLink {
 
   private fail({ name, attempt = 1, maxAttempts = this.maxAttempts, ...item }: Item) {
     const { error, exception, errorData } = item;
-    const isPostponed = item.postpone && ++this.postponements <= postponementsMax;
+    const isPostponed =
+      item.postpone && (error === undefined || ++this.postponements <= postponementsMax);
     const attempts = isPostponed ? attempt - 1 : attempt;
     if (attempts < maxAttempts)
       return this.store({ name, kind: "run", state: "retrying", attempts });

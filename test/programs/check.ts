@@ -125,6 +125,7 @@ class TaskCheck {
     if (this.task.state === "completed") this.checkLeftBehind();
     for (const name of new Set(this.attempts.map((one) => one.name))) this.checkAttempts(name);
     for (const call of this.reference.calls.values()) this.checkHasRun(call);
+    for (const call of this.reference.calls.values()) this.checkIsReported(call);
     this.checkRetry();
     await this.checkChildren();
   }
@@ -280,6 +281,15 @@ class TaskCheck {
   private checkHasRun({ name, received }: ReferenceCall): void {
     if (received && received !== canceled && !this.hasFinished(name))
       this.differ("a step had an outcome before its last attempt", name);
+  }
+
+  /** The steps of a program ignore their signals, so one that succeeds counts in spite of a cancel. */
+  private checkIsReported({ name, received, outcomes }: ReferenceCall): void {
+    if (received !== canceled || this.retry || this.task.state !== "canceled") return;
+    const hasRun = this.attempts.some((one) => one.name === name) && this.hasFinished(name);
+    const wasSeen = this.events.some((one) => one.kind === "saw" && one.name === name);
+    if (hasRun && wasSeen && outcomes().some((one) => "value" in one))
+      this.differ("a step that has succeeded was refused", name);
   }
 
   /** A retry must reopen a failure that has led to no further call. */

@@ -237,6 +237,13 @@ export function generateTrial(seed: number): Trial {
     if (random.chance(0.65)) return { kind: random.pick(faultKinds), at };
     return { kind: "cancel", at, ms: random.pick([0, 2, 500, 10_000]) };
   };
+  const withCancels = (faults: Fault[]) =>
+    faults.flatMap((one): Fault[] => {
+      const isFailure = one.kind !== "cancel" && !one.kind.startsWith("lost");
+      if (!isFailure || !random.chance(0.3)) return [one];
+      // The cancel finds the task with a worker that has failed, or before its next delivery.
+      return [{ kind: "cancel", at: one.at - 1, ms: random.pick([0, 20, 3000, 10_020]) }, one];
+    });
   return {
     seed,
     shards: random.pick([1, 4]),
@@ -244,7 +251,7 @@ export function generateTrial(seed: number): Trial {
     parks,
     latencyMs: random.pick([0, 2, 10]),
     ...(random.chance(0.7) && { retries: random.pick(["parent", "child"] as const) }),
-    faults: Array.from({ length: random.between(0, 3) }, fault),
+    faults: withCancels(Array.from({ length: random.between(0, 3) }, fault)),
     programs,
   };
 }

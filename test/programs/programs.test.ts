@@ -71,6 +71,29 @@ test("a step that outlasts its round of a loop does not run again", async () => 
   await assertAgrees(await runTrial({ ...calm, programs: [{ body }] }));
 });
 
+test("a step whose worker has failed counts, although the task is canceled meanwhile", async () => {
+  const ship: Node = { kind: "run", id: 3, ms: 5 };
+  const late: Node = { kind: "seq", nodes: [{ kind: "io", ms: 3000 }, ship] };
+  const bodies: Node[] = [
+    ship,
+    { kind: "run", id: 3, fails: 1, backoffMs: 10 },
+    { kind: "allSettled", id: 4, nodes: [late, { kind: "sleep", id: 5, ms: 60_000 }] },
+  ];
+  for (const last of bodies) {
+    const body: Node = {
+      kind: "seq",
+      nodes: [{ kind: "run", id: 1 }, last, { kind: "run", id: 6 }],
+    };
+    for (let at = 2; at < 14; at++) {
+      const faults = [
+        { kind: "cancel", at: at - 1, ms: 4000 },
+        { kind: "crash", at },
+      ] as const;
+      await assertAgrees(await runTrial({ ...calm, faults, programs: [{ body }] }));
+    }
+  }
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

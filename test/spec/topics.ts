@@ -624,6 +624,7 @@ const steps: Topic = {
         ),
     ],
     [4, (g) => onTask(g, "POST /tasks/:id/cancel", isOpened, { force: g.maybe(0.15, true) })],
+    [2, (g) => onSteps(g, () => [{ op: "finish", outcome: "yielded" }], isOpened)],
     [5, (g) => onSteps(g, () => [{ op: "confirm" }], isCleaningUp)],
     [8, (g) => onSteps(g, () => [{ op: "finish", outcome: "cleaned_up" }], isCleaningUp)],
     [

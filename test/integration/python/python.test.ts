@@ -216,6 +216,7 @@ describe("the Python client", requires(program("python3")), () => {
       "test_worker.OutcomeTest",
       "test_steps.StepTest",
       "test_steps.AsyncStepTest",
+      "test_steps.InterruptedStepTest",
       "test_steps.RestoredErrorTest",
       "test_restarts",
       "test_values",

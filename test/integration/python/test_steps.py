@@ -521,6 +521,77 @@ class StepTest(StepCase):
         self.assertEqual(self.names(handle), ["a"])
 
 
+class InterruptedStepTest(StepCase):
+    """An order is canceled while no worker has it."""
+
+    def setUp(self):
+        super().setUp()
+        self.effects = []
+
+    def order(self, payload, context):
+        step = context.step
+        step.run("charge", lambda: self.effects.append("charge"))
+        try:
+            step.run("ship", lambda: context.raise_if_aborted() or self.effects.append("ship"))
+        except QuorumQError:
+            step.cleanup.run("refund", lambda: self.effects.append("refund"))
+            raise
+        step.run("mail", lambda: self.effects.append("mail"))
+
+    def cancel_after_charge(self, *items):
+        handle = self.enqueue()
+        claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
+        token = {"leaseToken": claimed["leaseToken"]}
+        all_items = [{"op": "open"}, {"op": "save", "name": "charge"}, *items]
+        body = {"items": [{"taskId": handle.id, **token, **one} for one in all_items]}
+        self.client.request("POST", "/tasks/steps", body)
+        self.client.request("POST", f"/tasks/{handle.id}/abandon", token)
+        handle.cancel()
+        return handle
+
+    def test_the_step_of_a_worker_that_has_failed_runs_again(self):
+        handle = self.cancel_after_charge()
+        with self.client.create_worker(queues=[self.queue], handler=self.order):
+            self.assertEqual((self.failure_of(handle).state, self.effects), ("canceled", ["ship"]))
+
+    def test_no_step_runs_if_the_worker_has_stopped_between_steps(self):
+        def charge():
+            worker._engine.stop()
+            until(lambda: all(one.is_stopping for one in worker._engine._leases))
+
+        def handler(payload, context):
+            context.step.run("charge", charge)
+            context.step.run("ship", lambda: self.effects.append("ship"))
+
+        worker = self.client.create_worker(queues=[self.queue], handler=handler)
+        worker.start()
+        handle = self.enqueue()
+        until(lambda: self.names(handle))
+        worker.stop()
+        handle.cancel()
+        with self.client.create_worker(queues=[self.queue], handler=self.order):
+            self.failure_of(handle)
+        self.assertEqual(self.effects, ["refund"])
+
+    def test_a_branch_reaches_its_step_before_another_is_canceled(self):
+        async def handler(payload, context):
+            async def ship():
+                await asyncio.sleep(0.3)
+                await context.step.run("ship", lambda: self.effects.append("ship"))
+
+            await context.step.run("charge", lambda: None)
+            await asyncio.gather(ship(), context.step.wait_for("never"))
+
+        async def main():
+            async with AsyncClient(timeout_seconds=DEADLINE) as client:
+                await client.create_worker(queues=[self.queue], handler=handler).start()
+                await asyncio.to_thread(self.failure_of, handle)
+
+        handle = self.cancel_after_charge({"op": "wait", "name": "never"})
+        asyncio.run(main())
+        self.assertEqual(self.effects, ["ship"])
+
+
 class AsyncStepTest(StepCase):
     def run_with(self, handler, script, **definition):
         """Calls the blocking `script` while an asyncio worker runs."""

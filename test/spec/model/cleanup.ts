@@ -19,7 +19,10 @@ function needsCleanup(task: Task, state: Ending["state"]): boolean {
 export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending["state"]): boolean {
   const { ending, failureReason, crashes } = task;
   if (ending && state === "canceled") return true;
-  if (ending ? ending.canFail : !needsCleanup(task, state)) return false;
+  const own = stepsOf(task);
+  const isRepeating = own.isInterrupted && !ending?.isConfirmed;
+  if (ending ? ending.canFail && !isRepeating : !needsCleanup(task, state)) return false;
+  if (state === "failed") own.settle();
   if (ending) ending.canFail = true;
   else task.ending = { state, failureReason: failureReason ?? undefined };
   const keepsLease = task.state === "leased" && cause === "cancel";
@@ -32,8 +35,11 @@ export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending[
   if (cause === "leaseExpiry") task.crashes = crashes;
   stepsOf(task).endOverdue(model);
   const refused = stepsOf(task).steps.filter((step) => isPending(step) && refuses(task, step));
-  for (const step of refused) {
-    if (step.kind !== "child" && step.kind !== "loop") finishStep(model, step, "canceled");
+  const mayRun = ({ kind, until }: TaskStep) =>
+    kind === "run" && until === undefined && (own.isWorking || own.isInterrupted);
+  for (const step of ending ? [] : refused) {
+    if (step.kind !== "child" && step.kind !== "loop" && !mayRun(step))
+      finishStep(model, step, "canceled");
   }
   cancelChildren(model, refused);
   return true;
@@ -56,7 +62,7 @@ export function confirm(model: Model, task: Task, names: readonly string[]): Exp
 }
 
 export interface Finish {
-  readonly outcome?: "threw" | "failed" | "cleaned_up";
+  readonly outcome?: "threw" | "failed" | "cleaned_up" | "yielded";
   readonly name?: string;
   readonly hasBranches?: boolean;
 }
@@ -65,6 +71,10 @@ export function finishHandler(model: Model, task: Task, item: Finish): Expected 
   const { outcome, name, hasBranches } = item;
   if (outcome === "cleaned_up") return endCleanup(model, task);
   const own = stepsOf(task);
+  if (outcome === "yielded") {
+    own.isWorking = false;
+    return {};
+  }
   const step = own.named(name);
   if (outcome === "failed") {
     if (!step || !hasFailed(step)) return stepsHaveChanged;
@@ -75,7 +85,7 @@ export function finishHandler(model: Model, task: Task, item: Finish): Expected 
     own.unpin();
     step.pinned = true;
   }
-  if (!task.ending && !hasBranches) own.isUnwound = true;
+  if (!task.ending && !hasBranches) Object.assign(own, { isUnwound: true, isWorking: false });
   return {};
 }
 
@@ -86,7 +96,10 @@ function endCleanup(model: Model, task: Task): Expected {
   const own = stepsOf(task);
   const hasWorked = own.steps.some(({ cleanup }) => !cleanup);
   if (hasWorked) task.isDecided ||= ending.isConfirmed === true;
-  else own.steps = [];
+  else {
+    own.steps = [];
+    own.settle();
+  }
   task.failureReason = ending.failureReason ?? null;
   model.move(task, "endCleanup", ending.state);
   if (!hasWorked) task.ending = null;
@@ -96,7 +109,10 @@ function endCleanup(model: Model, task: Task): Expected {
 /** steps.md, "Retrying a task": the failures on which the handler has not acted are reopened. */
 export function reopenFailures(model: Model, task: Task): void {
   const own = stepsOf(task);
-  if (!task.ending?.isConfirmed) task.ending = null;
+  if (!task.ending?.isConfirmed) {
+    task.ending = null;
+    own.settle();
+  }
   const isOpen = (step: TaskStep) => step.provisional && !refuses(task, step);
   own.drop((step) => step.state === "retrying" || (isOpen(step) && !reopen(model, step)));
   own.forgetHandler();

@@ -43,6 +43,7 @@ export interface Item extends Partial<Holder>, TaskOptions, Finish {
 export interface ItemResult {
   readonly step?: ShownStep;
   readonly steps?: readonly ShownStep[];
+  readonly ending?: { readonly interruptedBefore?: number };
 }
 
 interface ItemCall {
@@ -73,7 +74,10 @@ function show({ model, task, response }: ItemCall, step: TaskStep): Expected {
 function recordProgress(task: Task): Expected {
   task.attempts = 1;
   task.crashes = 0;
-  stepsOf(task).unpin();
+  const own = stepsOf(task);
+  own.unpin();
+  if (!task.ending && !own.steps.some(({ state }) => state === "retrying"))
+    own.isInterrupted = false;
   return noStep;
 }
 
@@ -186,14 +190,20 @@ const stepOps = {
 } as const;
 
 /** Steps that finish at one instant can be listed in any order. */
-function load({ task, response: { steps: shown = [] } }: ItemCall): Expected {
+function load({ task, response: { steps: shown = [], ending: seen } }: ItemCall): Expected {
   const own = stepsOf(task);
   const position = ({ name }: TaskStep) => shown.findIndex((step) => step.name === name);
   const steps = own.steps
     .toSorted((a, b) => own.endOf(a) - own.endOf(b) || position(a) - position(b))
     .map((step) => own.describe(step, shown[position(step)]));
   const { state, failureReason } = task.ending ?? {};
-  const ending = state && { state, failureReason, unwound: own.isUnwound || undefined };
+  const interruptedBefore = own.isInterrupted ? (seen?.interruptedBefore ?? "an order") : undefined;
+  const ending = state && {
+    state,
+    failureReason,
+    unwound: own.isUnwound || undefined,
+    interruptedBefore,
+  };
   return { steps, graceMs: own.graceMs, ending, isEnding: undefined };
 }
 
@@ -202,7 +212,10 @@ function open(call: ItemCall): Expected {
   Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
   stepsOf(task).isOutdated = false;
   if (task.ending) task.ending.canFail = true;
-  else for (const step of stepsOf(task).steps) step.isCause = false;
+  else {
+    stepsOf(task).isWorking = true;
+    for (const step of stepsOf(task).steps) step.isCause = false;
+  }
   return load(call);
 }
 
@@ -214,6 +227,7 @@ function suspend({ model, task, item }: ItemCall): Expected {
   );
   if (awaited.length < new Set(item.names).size || own.isOutdated) return stepsHaveChanged;
   own.unpin();
+  own.settle();
   for (const step of own.steps) step.wasAwaited = awaited.includes(step);
   for (const step of own.steps) {
     if (!step.child || !isPending(step) || step.until === undefined || step.until > now) continue;

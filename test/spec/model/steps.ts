@@ -42,7 +42,9 @@ function asRead(task: Task, step: TaskStep, shown: ShownStep | undefined): objec
   if (lags || (mayLag && isLeft)) return { name: step.name };
   const isOpen = isFinished(task) && isPending(step) && !own.signalOf(step);
   const described = own.describe(step, shown);
-  return isOpen ? { ...described, state: "unfinished", until: undefined } : described;
+  if (isOpen) return { ...described, state: "unfinished", until: undefined };
+  const isFirstAttempt = step.state === "retrying" && !step.attempts && step.until === undefined;
+  return isFirstAttempt ? { ...described, state: "running" } : described;
 }
 
 function send(model: Model, task: Task | undefined, signal: SignalFields): Expected {
@@ -79,6 +81,7 @@ function restart(model: Model, task: Task): Expected {
   own.forgetHandler();
   own.unpin();
   own.isUnwound = false;
+  own.settle();
   task.isAbandoned = false;
   retryChildren(model, task);
   return { id: task.id };
@@ -191,6 +194,8 @@ export const steps: Feature = (model) => ({
       for (const step of own.steps) if (step.state === "retrying") step.until = undefined;
     }
     own.suspension = null;
+    own.isInterrupted ||= own.isWorking;
+    own.isWorking = false;
     own.isOutdated = false;
     if (cause === "retry") {
       reopenFailures(model, task);

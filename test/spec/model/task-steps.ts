@@ -104,6 +104,15 @@ class TaskSteps {
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;
+  /** Whether a step may be running under this lease, and whether such a lease has ended. */
+  isWorking = false;
+  isInterrupted = false;
+
+  /** No step can have had effects that a cleanup could still learn of. */
+  settle(): void {
+    this.isWorking = false;
+    this.isInterrupted = false;
+  }
 
   named(name: string | undefined): TaskStep | undefined {
     return this.steps.find((step) => step.name === name);

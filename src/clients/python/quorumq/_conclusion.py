@@ -9,7 +9,7 @@ from ._records import Json, parse_task
 from ._settlement import Settlement, failure
 from ._step_calls import StepCalls
 from ._step_errors import origin_of
-from ._step_execution import StepExecution
+from ._step_execution import YIELDED, StepExecution
 
 HandlerOutcome: TypeAlias = Settlement | BaseException | None
 """The completion, or what the handler has raised. None if only its hook is left to run."""
@@ -71,7 +71,11 @@ async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:
 async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     """Tells the server how the handler has failed, and learns if the task was canceled."""
     execution, log = calls.execution, calls.execution.log
-    if isinstance(error, PostponeTask) or log.generation is None:
+    if log.generation is None:
+        return failure(error)
+    if isinstance(error, PostponeTask):
+        if execution.is_at_rest:
+            await calls.on_loop(lambda: execution.request("finish", YIELDED))
         return failure(error)
     origin, is_final = origin_of(error), False
     fields: dict[str, Any] = {"outcome": "threw"}

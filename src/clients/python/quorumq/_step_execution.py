@@ -52,12 +52,18 @@ _GRACE_SECONDS = 0.1
 _OVERRUN_SECONDS = 1
 # How long the steps in progress may delay the report of the handler's error.
 _DRAIN_SECONDS = 5
+# How long an interrupted step may run again after a cancel, before it is aborted.
+_REPEAT_SECONDS = 10
+# How long a cancel waits for the branches that work outside steps to reach such a step.
+_BRANCH_SECONDS = 30
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
 _PASSING = ("rate_limited", "insufficient_storage", "overloaded", "upgrading")
 # The errors after which it never will.
 _REJECTING = ("invalid_argument", "payload_too_large")
+# Reports that no step is running, so that a later cancel repeats none.
+YIELDED: Json = {"outcome": "yielded"}
 # The server's limits.
 _STEPS_MAX = 1000
 _CLEANUP_STEPS_MAX = 100
@@ -172,6 +178,11 @@ class StepExecution:
         self._loaded_at = self._delivered_at = link.started_at
         # Whether the handler has received a child's outcome since it last called a step.
         self._is_collecting = False
+        self._received_order = 0.0
+        # When the work of an ending task is aborted, unless that has happened.
+        self._abort_at = math.inf
+        # Whether a function has ended without an outcome.
+        self._has_lost_attempt = False
         self._rejections = 0
         self._changed = asyncio.Event()
         self._wake_at = math.inf
@@ -229,7 +240,7 @@ class StepExecution:
         del self._attempts[attempt.call]
         self._limit_time()
         if item is None:
-            attempt.call.is_busy = False
+            attempt.call.is_busy, self._has_lost_attempt = False, True
         else:
             self._store(attempt.call, item)
         self.changed()
@@ -378,6 +389,12 @@ class StepExecution:
         return self._failed.failure if self._failed and self._failed.is_waiting else None
 
     @property
+    def is_at_rest(self) -> bool:
+        """Whether the outcome of every function that has begun is stored."""
+        is_working = self._attempts or self._changes or self._has_lost_attempt
+        return not is_working and self._departure is None
+
+    @property
     def is_probed(self) -> bool:
         return self._phase == "probing"
 
@@ -462,6 +479,9 @@ class StepExecution:
         call.lead_ms = max(round((time.monotonic() - self._delivered_at) * 1000), 1)
         if not self._is_started:
             self._delivered_at = time.monotonic()
+        # No execution begins a step after a refusal, or before it has confirmed the failures.
+        is_unbegun = self.has_seen_ending or self._unconfirmed
+        call.after_order = math.inf if is_unbegun else self._received_order
         self._calls[call] = None
         self._is_collecting = False
         self._learn(call)
@@ -538,7 +558,11 @@ class StepExecution:
         if self._parked is not None:
             return self._advance_parked()
         self._watch_attempts()
-        if self.log.ending is not None and not self.has_seen_ending and self._has_replayed_work():
+        if time.monotonic() >= self._abort_at:
+            self._abort_work(includes_handler=True)
+        self._wake_at = min(self._wake_at, self._abort_at)
+        is_due = self.log.ending is not None and self._abort_at == math.inf
+        if is_due and not self.has_seen_ending and self._has_replayed_work():
             self.state.signal.abort("canceled", self.refusal)
         if self._resolve_conditions() or self._reject_calls():
             return self.changed()
@@ -588,9 +612,15 @@ class StepExecution:
         if due:
             await self._begin(due)
         elif first is None:
-            self._rest()
-        elif not self._waits_for_call_before(first.order):
+            await self._rest()
+        elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
+
+    def _waits_for_branches(self, call: Call) -> bool:
+        """The first outcome after a cancel waits for the calls that may have been interrupted."""
+        if not self._received_order < self.log.interrupted_before < call.order:
+            return False
+        return self._holds_for(self.branches.quiet_seconds if self._are_idle() else _BRANCH_SECONDS)
 
     def _feign_refusals(self) -> None:
         """Gives the calls the outcomes that a cleanup would, without storing them."""
@@ -602,8 +632,14 @@ class StepExecution:
                 call.learn({"name": call.name, "kind": call.kind, "state": "canceled"})
                 self.changed()
 
-    def _is_refused(self, call: Call) -> bool:
+    def _is_overtaken(self, call: Call) -> bool:
         return self.log.ending is not None and not call.is_cleanup and call.kind != "loop"
+
+    def _is_refused(self, call: Call) -> bool:
+        """A `run` that a failed worker may have begun runs again, to tell what it has done."""
+        after_order = call.after_order if call.step is None else 0
+        is_repeated = call.kind == "run" and after_order < self.log.interrupted_before
+        return self._is_overtaken(call) and not is_repeated
 
     def _may_begin(self, call: Call) -> bool:
         """Whether nothing but the server's confirmation keeps a due call from beginning."""
@@ -622,7 +658,7 @@ class StepExecution:
 
     def _needs_confirmation(self, call: Call) -> bool:
         """A retry of the task must not reopen a failure on which this step may be acting."""
-        if self._is_refused(call) or (call.step is not None and call.step["state"] == "retrying"):
+        if self._is_overtaken(call) or (call.step is not None and call.step["state"] == "retrying"):
             return False
         begins_cleanup = self.log.ending is not None and call.is_cleanup
         return bool(self._unconfirmed) or (begins_cleanup and not self._is_ending_confirmed)
@@ -661,6 +697,8 @@ class StepExecution:
             else:
                 attempt = StepAttempt(call, self.state, call.time_limit or self.link.time_limit)
                 self._attempts[call] = attempt
+                if self._is_overtaken(call):
+                    self._abort_at = time.monotonic() + _REPEAT_SECONDS
                 self._limit_time()
                 self._resolve(call, attempt)
         self.changed()
@@ -736,6 +774,7 @@ class StepExecution:
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":
                 self.last_delivered = call.name
+            self._received_order = max(self._received_order, call.order)
             self.state.output.part = f"after:{call.name}"
             self._is_collecting = call.kind == "child"
             self._delivered_at = time.monotonic()
@@ -785,19 +824,24 @@ class StepExecution:
 
     # Giving up the task.
 
-    def _rest(self) -> None:
+    async def _rest(self) -> None:
         """Nothing can begin or be delivered. Gives up the task, unless the handler is working."""
         if self._phase in ("probing", "ended") or self._changes > 0 or self._attempts:
             return
         waiting = [call for call in self._calls if call.is_waiting and self._is_wanted(call)]
         if any(call.is_due and (call.is_awaited or call.has_handle) for call in self._calls):
-            self._rest_blocked()
+            await self._rest_blocked()
         elif waiting and not self._refuses_timeout(waiting):
-            self._suspend(waiting)
+            await self._suspend(waiting)
 
-    def _rest_blocked(self) -> None:
+    async def _hand_back(self) -> None:
+        if self.is_at_rest:
+            await self._send("finish", YIELDED)
+        self._leave(ABANDON)
+
+    async def _rest_blocked(self) -> None:
         if self.link.is_stopping:
-            self._leave(ABANDON)
+            await self._hand_back()
         elif not (self._waits_for_call_before(math.inf) or self._holds_for(self.log.grace_seconds)):
             self.fail(
                 f"the handler does not reach the step {self.log.pinned!r} of its last attempt. "
@@ -807,11 +851,11 @@ class StepExecution:
             # The cleanup steps of this attempt are not held back.
             self.log.pinned = None
 
-    def _suspend(self, calls: list[Call]) -> None:
+    async def _suspend(self, calls: list[Call]) -> None:
         is_idle = self._are_idle()
         is_certain = is_idle and self.branches.is_async
         if not is_idle and self.link.is_stopping:
-            return self._leave(ABANDON)
+            return await self._hand_back()
         quiet = self.branches.quiet_seconds if is_idle else _WORK_SECONDS
         if not is_certain and (
             self._waits_for_call_before(math.inf)
@@ -905,14 +949,21 @@ class StepExecution:
         self._is_stale, self._loaded_at = self._is_first_step_unreported, time.monotonic()
         for call in [one for one in self._calls if not one.is_busy]:
             self._learn(call)
-        if log.ending is not None and not was_ending:
-            for call, attempt in self._attempts.items():
-                if not call.is_cleanup:
-                    attempt.signal.abort("canceled")
-            # An earlier abort could keep a replay from reaching the steps that it must undo.
-            if log.is_replayed and not is_first and self._phase == "open":
-                self._announce_ending()
+        if log.interrupted_before and not was_ending:
+            # An interrupted step that was aborted at once could not report what it has done before.
+            self._abort_at = time.monotonic() + _REPEAT_SECONDS
+        elif log.ending is not None and not was_ending:
+            self._abort_work(includes_handler=not is_first)
         self.changed()
+
+    def _abort_work(self, *, includes_handler: bool) -> None:
+        self._abort_at = math.inf
+        for call, attempt in self._attempts.items():
+            if not call.is_cleanup:
+                attempt.signal.abort("canceled")
+        # An earlier abort could keep a replay from reaching the steps that it must undo.
+        if includes_handler and self.log.is_replayed and self._phase == "open":
+            self._announce_ending()
 
     def _watch_steps(self) -> None:
         """Notices a cancel, and the end of a wait while the task is not suspended."""

@@ -55,6 +55,8 @@ class Call:
     """Whether it lasts while nothing awaits it."""
     thread: int = field(default_factory=threading.get_ident)
     lead_ms: int = 0
+    after_order: float = 0
+    """The highest order that the handler had received when it made the call."""
     step: Json | None = None
     is_busy: bool = False
     """Whether its function or its request is in progress."""
@@ -142,6 +144,7 @@ class StepLog:
             self._earlier = [one for one in steps if "leadMs" in one]
             self._earlier.sort(key=lambda one: -one["sequence"])
         self.ending = response.get("ending", self.ending)
+        self._last_order = max(self._last_order, self.interrupted_before)
         for step in steps:
             self.merge(step)
             if not is_untaken(step):
@@ -153,6 +156,11 @@ class StepLog:
             step = {**step, "order": self._last_order + 2**-12}
         self._last_order = max(self._last_order, step.get("order", 0))
         self.steps[step["name"]] = step
+
+    @property
+    def interrupted_before(self) -> int:
+        """If a worker may have failed during a step: the order of the cancel. Otherwise 0."""
+        return int((self.ending or {}).get("interruptedBefore", 0))
 
     @property
     def is_replayed(self) -> bool:

@@ -41,6 +41,8 @@ const ignore = () => undefined;
 export class Call {
   readonly spec: CallSpec;
   readonly leadMs: number;
+  /** See `StepExecution.receivedOrder`. */
+  readonly afterOrder: number;
   /** Undefined until it is stored. */
   step: StoredStep | undefined;
   /** Whether its function or its request is in progress. */
@@ -51,8 +53,9 @@ export class Call {
   proceed: (step: StoredStep | null) => void = ignore;
   reject: (error: unknown) => void = ignore;
 
-  constructor(spec: CallSpec, leadMs: number) {
+  constructor(spec: CallSpec, leadMs: number, afterOrder: number) {
     this.spec = spec;
+    this.afterOrder = afterOrder;
     this.leadMs = leadMs;
   }
 

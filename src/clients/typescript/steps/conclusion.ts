@@ -8,7 +8,7 @@ import {
   PostponeTask,
   TaskFailedError,
 } from "../errors.ts";
-import { realTimers, type StepExecution } from "./execution.ts";
+import { realTimers, type StepExecution, yielded } from "./execution.ts";
 import { type Ending, fieldsOf, neverSettles } from "./link.ts";
 import { originOf } from "./step-errors.ts";
 
@@ -88,7 +88,11 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
 
 /** Tells the server how the handler has failed. If the task was canceled meanwhile, loads its ending. */
 async function report(execution: StepExecution, error: unknown): Promise<void> {
-  if (error instanceof PostponeTask || execution.isInterrupted) return;
+  if (execution.isInterrupted) return;
+  if (error instanceof PostponeTask) {
+    if (!execution.hasOpenCalls(true)) await execution.send("finish", yielded);
+    return;
+  }
   const { log, lastDelivered } = execution;
   const origin = originOf(error);
   const isStored = origin !== null && log.get(origin.name) !== undefined;

@@ -47,7 +47,16 @@ export const { timers: realTimers, clock: realClock } = createClientEffects();
 
 const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
 
-const refusedRun: StepRequest = { op: "fail", fields: "" };
+/** Reports that no step is running, so that a later cancel repeats none. */
+export const yielded = ',"outcome":"yielded"';
+
+/** Stores a `run` without an attempt. */
+const announcement = ',"postpone":true,"delaySeconds":0';
+
+const refusalOf = ({ step }: Call): StepRequest => ({
+  op: "fail",
+  fields: fieldsOf({ attempt: step?.attempts ? step.attempts + 1 : undefined }),
+});
 
 /** The errors after which the server may accept the same item later. */
 const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
@@ -134,6 +143,8 @@ export class StepExecution implements StepListener {
   private deliveredMs: number;
   private deliveredRealMs = this.activeMs;
   private deliveryBurst = -1;
+  /** The highest order that the handler has received. */
+  private receivedOrder = 0;
   /** Whether it has received a child's outcome since it last called a step. */
   private isCollecting = false;
   /** Whether it may have several branches, and whether only those are left after an ending. */
@@ -148,6 +159,7 @@ export class StepExecution implements StepListener {
   /** When the response to a step last showed whether the task is ending, in real monotonic ms. */
   private storedMs = Number.NEGATIVE_INFINITY;
   private holdTimer: TimerHandle | null = null;
+  private abortTimer: TimerHandle | null = null;
   private waiters: (() => void)[] = [];
 
   constructor(link: StepLink) {
@@ -162,7 +174,10 @@ export class StepExecution implements StepListener {
     const isPrompt = this.isInDeliveryTurn && !isFirst;
     const leadMs = isPrompt ? 0 : this.link.effects.clock.monotonicMs() - this.deliveredMs;
     const isLate = isFirst ? leadMs >= 1 : !isPrompt;
-    const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0);
+    // No execution begins a step after a refusal, or before it has confirmed the failures.
+    const isUnbegun = this.hasSeenEnding || this.unconfirmed.length > 0;
+    const afterOrder = isUnbegun ? Number.POSITIVE_INFINITY : this.receivedOrder;
+    const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0, afterOrder);
     if (isFirst) this.noteDelivery();
     this.hasBranched ||= this.calls.size > 0 || (isLate && this.lastDelivered !== "");
     this.calls.add(call);
@@ -172,7 +187,7 @@ export class StepExecution implements StepListener {
     for (;;) {
       const step = await (this.startAtOnce(call) ? null : this.turnOf(call));
       if (step !== null) return step;
-      await this.begin(call);
+      await this.begin(call, isLate && !isFirst);
       // Its round or its handler has ended meanwhile, so its outcome was not stored.
       if (!this.calls.has(call)) return neverSettles();
       if (this.deliverAtOnce(call)) return call.step as StoredStep;
@@ -238,6 +253,7 @@ export class StepExecution implements StepListener {
   /** Registers the function of a step while it runs. */
   track(work: Work): void {
     this.work.push(work);
+    if (this.log.ending !== null && !work.isCleanup) this.abortLater();
     this.limitTime();
     this.watch();
   }
@@ -597,10 +613,21 @@ export class StepExecution implements StepListener {
     else log.add(response);
     for (const call of this.calls) if (!call.isBusy) this.learn(call);
     if (wasEnding || log.ending === null) return;
+    if (log.ending.interruptedBefore === undefined) this.abortWork(!isWhole);
+    else this.abortLater();
+  }
+
+  private abortWork(includesHandler: boolean): void {
     const reason = this.reasonOfEnding();
     for (const work of this.work) if (!work.isCleanup) work.abort(reason as QuorumQError);
     // An earlier abort could keep a replay from reaching the steps that it must undo.
-    if (log.isReplayed && !isWhole) this.announceEnding();
+    if (includesHandler && this.log.isReplayed) this.announceEnding();
+  }
+
+  /** An interrupted step that was aborted at once could not report what it has done before. */
+  private abortLater(): void {
+    this.abortTimer?.cancel();
+    this.abortTimer = realTimers.after(constants.clientStepRepeatMs, () => this.abortWork(true));
   }
 
   private reasonOfEnding(): Error {
@@ -638,18 +665,27 @@ export class StepExecution implements StepListener {
     return this.revocation !== null;
   }
 
-  /** Runs or begins a step, and stores that. */
-  private async begin(call: Call): Promise<void> {
+  /**
+   * Runs or begins a step, and stores that.
+   * @param isLate - whether it follows work outside steps. A cleanup could not tell whether such a `run`
+   * has begun, so it is stored first.
+   */
+  private async begin(call: Call, isLate: boolean): Promise<void> {
     const { spec } = call;
     const { name, kind } = spec;
-    const isRefused = this.isRefused(call);
+    let isRefused = this.isRefused(call);
     if (isRefused && this.wasRefused && kind !== "loop") {
       const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
       warnOnce("refused", `step: "${name}" does not run, because its task is ending; ${advice}`);
     }
     try {
       if (call.step === undefined) this.checkCapacity(call);
-      const request = isRefused && kind === "run" ? refusedRun : await spec.begin(call);
+      if (isLate && kind === "run" && !spec.isCleanup && !call.step && this.log.ending === null) {
+        const stored = await this.announce(call);
+        if (stored === undefined || this.isInterrupted) return;
+        isRefused = stored.state === "canceled";
+      }
+      const request = isRefused && kind === "run" ? refusalOf(call) : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
       const { step = request.step }: StepResponse =
         this.phase === "probing" && kind === "loop"
@@ -669,6 +705,17 @@ export class StepExecution implements StepListener {
     } finally {
       call.isBusy = false;
       this.changed();
+    }
+  }
+
+  /** Stores a `run` before its first attempt. That is not resent under another lease, which may find it begun. */
+  private async announce({ fields }: Call): Promise<StoredStep | undefined> {
+    const { link } = this;
+    try {
+      return this.onResponse(await link.send("fail", fields + announcement)).step;
+    } catch (error) {
+      if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
+      return undefined;
     }
   }
 
@@ -707,8 +754,12 @@ export class StepExecution implements StepListener {
     this.log.dropRound(loop, rounds - 1);
   }
 
-  private isRefused({ spec }: Call): boolean {
-    return this.log.ending !== null && !spec.isCleanup && spec.kind !== "loop";
+  /** A `run` that a failed worker may have begun runs again, so that the handler learns what it has done. */
+  private isRefused({ spec, step, afterOrder }: Call): boolean {
+    const { ending } = this.log;
+    if (ending === null || spec.isCleanup || spec.kind === "loop") return false;
+    if (spec.kind !== "run" || ending.interruptedBefore === undefined) return true;
+    return step === undefined && afterOrder >= ending.interruptedBefore;
   }
 
   private some(test: (call: Call) => boolean): boolean {
@@ -739,9 +790,11 @@ export class StepExecution implements StepListener {
 
   /** A retry of the task must not reopen a failure on which this step may be acting. */
   private needsConfirmation(call: Call): boolean {
-    if (this.isRefused(call) || call.step?.state === "retrying") return false;
+    const { isCleanup, kind } = call.spec;
+    if (this.log.ending !== null && !isCleanup && kind !== "loop") return false;
+    if (call.step?.state === "retrying") return false;
     if (this.phase === "probing") return false;
-    const beginsCleanup = this.log.ending !== null && call.spec.isCleanup;
+    const beginsCleanup = this.log.ending !== null && isCleanup;
     return this.unconfirmed.length > 0 || (beginsCleanup && !this.isEndingConfirmed);
   }
 
@@ -793,6 +846,7 @@ export class StepExecution implements StepListener {
     this.calls.delete(call);
     if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
+    this.receivedOrder = Math.max(this.receivedOrder, call.order);
     this.outputPart = `after:${step.name}`;
     this.isCollecting = call.spec.kind === "child";
     this.noteDelivery();
@@ -903,12 +957,13 @@ export class StepExecution implements StepListener {
   }
 
   /** Nothing can begin or be delivered. Gives up the task, unless the handler is working. */
-  private rest(): void {
+  private async rest(): Promise<void> {
     if (this.phase === "probing" || this.deferrals > 0 || this.some((call) => call.isBusy)) return;
     const isBlocked = this.some((call) => call.isDue);
     const waiting = [...this.calls].filter((call) => call.isWaiting);
     if (!isBlocked && !waiting.some((call) => this.waitsFor(call))) return;
     if (isBlocked && this.isStopping) {
+      await this.link.send("finish", yielded);
       this.leave({ kind: "handBack" });
       return;
     }
@@ -1034,7 +1089,8 @@ export class StepExecution implements StepListener {
   }
 
   private stopTimers(): void {
-    for (const timer of [this.pollTimer, this.cancelTimer, this.holdTimer]) timer?.cancel();
+    for (const timer of [this.pollTimer, this.cancelTimer, this.holdTimer, this.abortTimer])
+      timer?.cancel();
     this.pollTimer = null;
     this.cancelTimer = null;
   }

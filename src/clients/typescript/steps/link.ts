@@ -43,6 +43,8 @@ export interface Ending {
   readonly unwound?: boolean;
   /** Whether a handler with hooks has called a step, which may not be stored. */
   readonly hasSteps?: boolean;
+  /** If a worker may have failed during a step: the order at which the task was canceled. */
+  readonly interruptedBefore?: number;
   readonly failureReason?: FailureReason;
   readonly error?: string;
   readonly exception?: TaskException;

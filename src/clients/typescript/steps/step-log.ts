@@ -98,6 +98,7 @@ export class StepLog {
   /** Takes the response to a `load` from the cursor. */
   add({ steps = [], ending }: StepResponse): void {
     this.ending = ending ?? this.ending;
+    this.lastOrder = Math.max(this.lastOrder, ending?.interruptedBefore ?? 0);
     for (const step of steps) {
       this.steps.set(step.name, step);
       this.lastOrder = Math.max(this.lastOrder, step.order ?? 0);

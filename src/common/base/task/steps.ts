@@ -46,8 +46,9 @@ export type StepOp = (typeof stepOps)[number];
  * - `threw`: with an error of its own, so a further attempt may follow.
  * - `failed`: with the stored error of a step, which every attempt would get again.
  * - `cleaned_up`: the cleanup of an ending task is done.
+ * - `yielded`: it gives up the task while no step is running.
  */
-export const finishOutcomes = ["threw", "failed", "cleaned_up"] as const;
+export const finishOutcomes = ["threw", "failed", "cleaned_up", "yielded"] as const;
 
 /** Joins the name of a loop, the number of its round and the name of a step in that round. */
 export const stepScopeSeparator = "/";

@@ -20,6 +20,7 @@ import {
   nameStartsWith,
   newEntry,
   type StepEntry,
+  waitingOf,
 } from "./entry.ts";
 import { failureCodec, plainFailure } from "./failure.ts";
 import { consumeSignal, signalFor } from "./inbox.ts";
@@ -131,7 +132,10 @@ function open(steps: TaskSteps, { flags }: StepChange): null {
   if (flags & changeFlags.hasSteps) steps.flags |= stepFlags.hasSteps;
   if (flags & changeFlags.hasFailureHook) steps.flags |= stepFlags.hasFailureHook;
   if (steps.flags & endingFlags) steps.flags |= stepFlags.isCleaningUp;
-  else steps.clearFlag(entryFlags.isCause);
+  else {
+    steps.flags |= stepFlags.isWorking;
+    steps.clearFlag(entryFlags.isCause);
+  }
   steps.isChanged ||= steps.number === 0;
   steps.commit();
   return null;
@@ -158,6 +162,9 @@ function store(
 function recordProgress(steps: TaskSteps): void {
   const { state, block, offset } = steps;
   steps.clearFlag(entryFlags.isPinned);
+  const hasRepeated =
+    (steps.flags & (stepFlags.isInterrupted | endingFlags)) === stepFlags.isInterrupted;
+  if (hasRepeated && !steps.some(waitingOf(entryKind.run))) steps.flags &= ~stepFlags.isInterrupted;
   state.tally("step saved");
   if (block.get(col.ATTEMPTS, offset) <= 1 && block.getOptional(col.CRASHES, offset) === 0) return;
   block.set(col.ATTEMPTS, offset, 1);

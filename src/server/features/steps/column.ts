@@ -38,6 +38,10 @@ export const stepFlags = {
   skipsBackoff: 1 << 15,
   /** It has been delivered for its cleanup, which can therefore fail. */
   isCleaningUp: 1 << 16,
+  /** A worker has opened its steps under the current lease, so one of them may be running. */
+  isWorking: 1 << 17,
+  /** Such a lease has ended, so a step may have had effects that are not stored. */
+  isInterrupted: 1 << 18,
   /** A step of a parent refers to it. */
   isWatched: 1 << 19,
   /** Its parent has acted on its failure, or no longer wants it. */
@@ -53,6 +57,9 @@ export const stepFlags = {
 /** A task with one of these runs again only by `force` or from a step. */
 export const unretriableFlags = stepFlags.isDecided | stepFlags.isAbandoned;
 
+/** With one of these, a cancel must not refuse a step that may have begun. */
+export const unsettledFlags = stepFlags.isWorking | stepFlags.isInterrupted;
+
 /** The flags also hold, times this, the FAILURE_REASON with `endsFailed`, and the RESULT with `endsCanceled`. */
 export const reasonUnit = 1 << 24;
 
@@ -64,7 +71,8 @@ export const endingFlags = stepFlags.endsCanceled | stepFlags.endsFailed;
 /** Returns the flags of a task that is not in its cleanup. */
 export function withoutEnding(flags: number): number {
   const { isEndConfirmed, isUnwound, isCleaningUp } = stepFlags;
-  return (flags % reasonUnit) & ~(endingFlags | isEndConfirmed | isUnwound | isCleaningUp);
+  const cleared = endingFlags | unsettledFlags | isEndConfirmed | isUnwound | isCleaningUp;
+  return (flags % reasonUnit) & ~cleared;
 }
 
 export function endingOf(flags: number): "canceled" | "failed" | null {

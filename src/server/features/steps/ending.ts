@@ -73,6 +73,11 @@ export function finishHandler(steps: TaskSteps, change: StepChange): QueueError 
   const { state, block, offset } = steps;
   const outcome = finishOutcomes[number];
   if (outcome === "cleaned_up") return steps.flags & endingFlags ? endCleanup(steps) : notEnding;
+  if (outcome === "yielded") {
+    steps.flags &= ~stepFlags.isWorking;
+    steps.commit();
+    return null;
+  }
   const step = name === "" ? null : steps.step(name);
   if (outcome === "failed" && (step === null || !isFailure(step.state))) return stepsHaveChanged;
   const flag = outcome === "failed" ? entryFlags.isCause : entryFlags.isPinned;
@@ -83,7 +88,8 @@ export function finishHandler(steps: TaskSteps, change: StepChange): QueueError 
     });
   }
   const hasBranches = (change.flags & changeFlags.hasBranches) !== 0;
-  if ((steps.flags & endingFlags) === 0 && !hasBranches) steps.flags |= stepFlags.isUnwound;
+  if ((steps.flags & endingFlags) === 0 && !hasBranches)
+    steps.flags = (steps.flags | stepFlags.isUnwound) & ~stepFlags.isWorking;
   if (outcome === "failed") {
     if (step?.kind === entryKind.run)
       block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));

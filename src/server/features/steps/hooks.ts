@@ -23,6 +23,7 @@ import {
   stepNumberOf,
   suspendedFlags,
   unretriableFlags,
+  unsettledFlags,
   withoutEnding,
 } from "./column.ts";
 import { entryFlags, entryKind, entryState, type StepEntry, waitingOf, withFlag } from "./entry.ts";
@@ -44,7 +45,8 @@ export function createStepHooks(state: State): Attachments {
   return {
     beforeMove(block, offset, from, to, isRescheduled) {
       const before = stepFlagsOf(block, offset);
-      let flags = before & ~(suspendedFlags | stepFlags.isOutdated);
+      let flags = before & ~(suspendedFlags | stepFlags.isOutdated | stepFlags.isWorking);
+      if (before & stepFlags.isWorking) flags |= stepFlags.isInterrupted;
       if (flags & (stepFlags.isWatched | stepFlags.hasChildren))
         informRelatives(state, block, offset, from, to);
       if (to === taskState.removed || from === taskState.completed) {
@@ -78,17 +80,16 @@ export function createStepHooks(state: State): Attachments {
       directoryOf(state, { block, offset }).some(waitingOf(entryKind.batch)),
     cleanupOf(block, offset, to) {
       const flags = stepFlagsOf(block, offset);
-      // The attempt that a cancel has overtaken must not fail the cleanup.
       if (flags & endingFlags)
-        return to === taskState.failed && (flags & stepFlags.isCleaningUp) === 0
-          ? "due"
-          : "running";
+        return to === taskState.failed && !canFailCleanup(flags) ? "due" : "running";
       const hasSeenEnd = to === taskState.failed && flags & stepFlags.isUnwound;
       const needsCleanup = flags & (hasSeenEnd ? stepFlags.hasFailureHook : stepFlags.isOpened);
       return needsCleanup ? "due" : "none";
     },
     beginCleanup(block, offset, to, reason) {
-      const flags = stepFlagsOf(block, offset);
+      const own = stepFlagsOf(block, offset);
+      // A task without attempts cannot repeat an interrupted step.
+      const flags = to === taskState.failed ? own & ~unsettledFlags : own;
       if (flags & endingFlags)
         return setStepColumns(state, block, offset, flags | stepFlags.isCleaningUp);
       const ending = to === taskState.canceled ? stepFlags.endsCanceled : stepFlags.endsFailed;
@@ -122,6 +123,14 @@ export function createStepHooks(state: State): Attachments {
       return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
     },
   };
+}
+
+/** Neither the attempt that a cancel has overtaken, nor the repetition of its step, may fail the cleanup. */
+function canFailCleanup(flags: number): boolean {
+  const { isCleaningUp, isInterrupted, isEndConfirmed } = stepFlags;
+  return (
+    (flags & isCleaningUp) !== 0 && (flags & (isInterrupted | isEndConfirmed)) !== isInterrupted
+  );
 }
 
 /** Tells the parents and the children of a task about its move. */

@@ -66,6 +66,8 @@ export interface LoadedSteps {
   readonly flags: number;
   /** The failure that has begun the task's cleanup (failure.ts). */
   readonly failure: Buffer | null;
+  /** The place of that beginning among the orders of the steps; 0 = none. */
+  readonly endingOrder: number;
 }
 
 export const noSteps: LoadedSteps = {
@@ -76,6 +78,7 @@ export const noSteps: LoadedSteps = {
   graceMs: 0,
   flags: 0,
   failure: null,
+  endingOrder: 0,
 };
 
 /** The approximate size of a step in a response, without its name and value. */
@@ -93,6 +96,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       graceMs: field.varint,
       flags: field.varint,
       failure: field.sizedOrNull,
+      endingOrder: field.varint,
     }),
   ),
   *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Slices<LoadedSteps[]> {
@@ -145,6 +149,7 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
     graceMs: steps.header.graceMs,
     flags: steps.flags,
     failure: ending && steps.wholeValue(ending),
+    endingOrder: ending?.sequence ?? 0,
   };
 }
 
@@ -221,8 +226,10 @@ export const taskStepsQuery: Query<TaskStepsArgs, ListedSteps | null> = {
     const hasFinished = isFinished(block.get(col.STATE, offset));
     const viewOf = (entry: StepEntry): StepEntry => {
       const view = viewOfEntry(steps, entry, findSignal);
-      const isLeft = hasFinished && view.state === entryState.waiting;
-      return isLeft ? { ...view, state: stepStates.indexOf("unfinished"), dueMs: 0 } : view;
+      if (view.state !== entryState.waiting) return view;
+      if (hasFinished) return { ...view, state: stepStates.indexOf("unfinished"), dueMs: 0 };
+      const isFirstAttempt = view.kind === entryKind.run && view.count === 0 && view.dueMs === 0;
+      return isFirstAttempt ? { ...view, state: stepStates.indexOf("running") } : view;
     };
     if (name === undefined) {
       const views = steps.select(isStepAt).map(viewOf);

@@ -236,6 +236,9 @@ const endingSchema = Type.Object(
     state: oneOf(taskEndings, "The state in which the task ends"),
     hasSteps: Optional(boolean("True if an open has said that the handler has called a step")),
     unwound: Optional(boolean("True if the handler has already seen the failure")),
+    interruptedBefore: Optional(
+      integer("If a step may have been interrupted: the order at which the task was canceled", 1),
+    ),
     failureReason: Optional(oneOf(failureReasons, "Why the task fails")),
     error: Optional(string("The error with which it fails")),
     exception: Optional(exceptionSchema),

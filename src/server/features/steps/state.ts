@@ -22,6 +22,7 @@ import {
   stepFlagsOf,
   stepNumberOf,
   suspendedFlags,
+  unsettledFlags,
 } from "./column.ts";
 import { StepDirectory } from "./directory.ts";
 import {
@@ -227,9 +228,11 @@ export class TaskSteps extends StepDirectory {
       ending,
       hasFailed ? encodeRow(failureCodec, failureOfTask(this.state, this)) : null,
     );
+    const isUnsettled = (this.flags & unsettledFlags) !== 0;
     this.update(isWaitingAt, (entry) => {
       const isWait = entry.kind !== entryKind.child && entry.kind !== entryKind.loop;
-      if (isWait && this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
+      const mayRun = entry.kind === entryKind.run && entry.dueMs === 0 && isUnsettled;
+      if (isWait && !mayRun && this.refuses(entry.flags)) this.finish(entry, entryState.canceled);
       return true;
     });
   }

@@ -6,7 +6,7 @@ import { col, isDeferred } from "../../../engine/queue/state/block.ts";
 import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
 import { changeFlags, namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { cancelOverdueChildren } from "./children.ts";
-import { setStepColumns, stepFlags, stepFlagsOf } from "./column.ts";
+import { setStepColumns, stepFlags, stepFlagsOf, unsettledFlags } from "./column.ts";
 import { entryFlags, entryKind, entryState, isStepAt } from "./entry.ts";
 import { failedStepOf, failureCodec, recordFailure } from "./failure.ts";
 import type { TaskSteps } from "./state.ts";
@@ -46,6 +46,7 @@ export function suspend(steps: TaskSteps, change: StepChange): QueueError | null
   const coalesceMs = Math.max(timeMs - lastStartMs, constants.stepCoalesceMs);
   steps.header.coalesceUntil = change.flags & changeFlags.coalesces ? timeMs + coalesceMs : 0;
   cancelOverdueChildren(steps);
+  steps.flags &= ~unsettledFlags;
   steps.commit();
   let dueMs = steps.resumeDue();
   if (change.flags & changeFlags.isTentative)

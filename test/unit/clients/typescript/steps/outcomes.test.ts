@@ -9,6 +9,7 @@ import {
   defineTask,
   FailTask,
   type HandlerContext,
+  PostponeTask,
   RetryTask,
   TaskFailedError,
 } from "../../../../../src/clients/typescript/index.ts";
@@ -366,6 +367,7 @@ describe("hooks", () => {
     const handler = async ({ step }: HandlerContext) => {
       try {
         await step.run("rent", call("rent"));
+        await step.run("use", call("use"));
       } finally {
         await step.cleanup.run("return", call("return"));
       }
@@ -373,15 +375,61 @@ describe("hooks", () => {
     const { advance, drain, handle } = await startTask(t, handler, {
       config: { onCancel: call("hook") },
       intercept: async (items, forward) =>
-        items[0]?.op === "save" && items[0].name === "rent"
+        items[0]?.op === "save" && effects.length === 1
           ? itemError(items, "insufficient_storage")
           : forward(),
     });
     await drain();
     await handle.cancel();
     await advance("1m");
-    assert.deepEqual(effects, ["rent", "return", "hook"]);
+    assert.deepEqual(effects, ["rent", "rent", "return", "hook"]);
   });
+
+  test("a step that kills its worker each time does not prevent the cleanup", async (t) => {
+    const { effects, call } = services();
+    const handler = async ({ step }: HandlerContext) => {
+      try {
+        await step.run("ship", call("ship"));
+      } catch {
+        await step.cleanup.run("refund", call("refund"));
+      }
+    };
+    const { advance, drain, handle } = await startTask(t, handler, {
+      options: { maxAttempts: 2 },
+      intercept: async (items, forward) =>
+        items[0]?.op === "save" && items[0].name === "ship"
+          ? itemError(items, "permission_denied")
+          : forward(),
+    });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    const expected = ["canceled", "ship", "ship", "ship", "refund"];
+    assert.deepEqual([(await handle.get()).state, ...effects], expected);
+  });
+
+  for (const way of ["stops", "postpones", "throws"]) {
+    test(`no step runs after a cancel if the worker ${way} between steps`, async (t) => {
+      const { effects, call } = services();
+      let stopped: Promise<unknown> | undefined;
+      let runs = 0;
+      const handler = async ({ step }: HandlerContext) => {
+        await step.run("charge", () => {
+          if (way === "stops") stopped = worker.stop();
+        });
+        if (runs++ === 0 && way !== "stops")
+          throw way === "throws" ? new Error("down") : new PostponeTask("", { delaySeconds: 9 });
+        await step.run("ship", call("ship"));
+      };
+      const { advance, client, drain, handle, job, worker } = await startTask(t, handler);
+      await drain();
+      await stopped;
+      await handle.cancel();
+      await client.createWorker({ tasks: [job] }).start();
+      await advance("1m");
+      assert.deepEqual([(await handle.get()).state, ...effects], ["canceled"]);
+    });
+  }
 
   test("a cleanup runs after a failure that the handler has not seen", async (t) => {
     const { effects, call } = services();
