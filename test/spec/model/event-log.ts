@@ -25,10 +25,13 @@ function byTask(events: readonly Event[]): string {
   const known = events.filter(({ operation }) => compared.includes(operation));
   const ids = [...new Set(known.map(({ taskId }) => taskId))].sort();
   const of = (id?: string) =>
-    known.filter(({ taskId }) => taskId === id).map((one) => one.operation);
-  const text = ids.map((id) => `${id}: ${of(id).join(" ")}`).join("; ");
-  // A child that is purged together with its parent may or may not be canceled first.
-  return text.replaceAll("cancel purge", "purge");
+    events
+      .flatMap(({ taskId, operation }) => (taskId === id ? operation : []))
+      // A child that is purged together with its parent may or may not be canceled first.
+      .filter(
+        (one, i, all) => compared.includes(one) && (one !== "cancel" || all[i + 1] !== "purge"),
+      );
+  return ids.map((id) => `${id}: ${of(id).join(" ")}`).join("; ");
 }
 
 export const eventLog: Feature = (model) => {
