@@ -27,5 +27,6 @@ const { [sdkTypes]: sdkTypesVersion, ...serverDependencies } = manifest.dependen
 /** The libraries that npm installs with each package. The build bundles all others. */
 export const dependencies = {
   quorumq: { [sdkTypes]: sdkTypesVersion },
-  "quorumq-server": serverDependencies,
+  // npm ignores the overrides of a dependency, but shares a version that the package itself requires.
+  "quorumq-server": { ...serverDependencies, ...manifest.overrides },
 };
