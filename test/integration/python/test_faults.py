@@ -106,6 +106,22 @@ class FaultTest(Case):
             handle = self.client.tasks.enqueue(self.queue, 2)
             self.assertEqual((handle.result(DEADLINE), handle.get().attempts), (2, 1))
 
+    def test_the_tasks_of_a_lost_claim_return_without_an_attempt(self):
+        calls, release = [], threading.Event()
+
+        def handler(payload):
+            calls.append(payload)
+            return payload == "lost" or release.wait(DEADLINE)
+
+        held = self.client.tasks.enqueue(self.queue, "held", max_attempts=1)
+        proxy = Proxy([None, "drop"], "/claim/bulk")
+        options = {"queues": [self.queue], "handler": handler, "lease_seconds": "1h"}
+        with self.through(proxy).create_worker(**options):
+            lost = self.client.tasks.enqueue(self.queue, "lost", max_attempts=1)
+            self.assertEqual((lost.result(DEADLINE), lost.get().attempts), (True, 1))
+            release.set()
+            self.assertEqual((held.result(DEADLINE), calls), (True, ["held", "lost"]))
+
     def test_lost_responses_repeat_no_step_child_or_signal(self):
         calls = []
 

@@ -13,6 +13,7 @@ import contextvars
 import math
 import os
 import threading
+from collections import deque
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -35,6 +36,9 @@ from ._worker_record import WorkerRecord
 _CLAIM_WAIT_SECONDS = 2
 _CLAIM_PATIENCE_SECONDS = 4
 _CLAIM_RETRY_SECONDS = 2
+# The pauses before each search for the tasks of a lost claim, which may still be under way.
+_SEARCH_SECONDS = (0.5, 10)
+_UNSETTLED_MAX = 10_000
 _STOP_SECONDS = 5
 _CONCURRENCY_MAX = 1000
 _DAY_SECONDS = 86_400
@@ -64,6 +68,10 @@ class Engine:
         self._jobs: set[asyncio.Task[None]] = set()
         # Handlers that still run although their tasks are settled. A thread cannot be killed.
         self._overrunning: list[Execution] = []
+        # A lease that the server has is lost if no claim is in flight, and no handler has had it.
+        self._claiming = asyncio.Lock()
+        self._unsettled: deque[tuple[str, str]] = deque(maxlen=_UNSETTLED_MAX)
+        self._has_lost_claim = asyncio.Event()
         self._changed = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._grace_ends_at = math.inf
@@ -120,7 +128,9 @@ class Engine:
         if self._is_stopping:
             self._begin_stop(0)
         claims = self._spawn(self._claim_forever())
-        recovery = asyncio.create_task(self._recover_predecessors())
+        recoveries = [
+            *map(asyncio.create_task, (self._recover_predecessors(), self._recover_own()))
+        ]
         try:
             while self._grace_ends_at == math.inf and not claims.done():
                 await self._wait()
@@ -141,9 +151,9 @@ class Engine:
                 claims.result()
         finally:
             self._threads.close()
-            for job in (recovery, *self._jobs):
+            for job in (*recoveries, *self._jobs):
                 job.cancel()
-            await asyncio.gather(recovery, *self._jobs, return_exceptions=True)
+            await asyncio.gather(*recoveries, *self._jobs, return_exceptions=True)
             await self._publisher.stop()
             await self._transport.close()
             if self._record is not None:
@@ -153,6 +163,26 @@ class Engine:
         if self._record is not None:
             await asyncio.wrap_future(self.started)
             await self._record.recover_predecessors()
+
+    async def _recover_own(self) -> None:
+        """Returns the tasks of lost claims. A given worker_id could be another process's too."""
+        while self._record is not None:
+            await self._has_lost_claim.wait()
+            self._has_lost_claim.clear()
+            for seconds in _SEARCH_SECONDS:
+                await asyncio.sleep(seconds)
+                try:
+                    leases = await self._record.leases()
+                except QuorumQError as error:
+                    logger.warning("could not look for the tasks of a lost claim: %s", error)
+                    if error.code != "permission_denied":
+                        self._has_lost_claim.set()
+                    continue
+                async with self._claiming:
+                    known = {*self._unsettled, *(_key_of(one.task.raw) for one in self._leases)}
+                    for record in leases:
+                        if _key_of(record) not in known:
+                            self._spawn(release(self._transport, record))
 
     async def _resume_parked(self, seconds: float) -> None:
         """Their branches end with this worker, so another must run them again."""
@@ -195,7 +225,7 @@ class Engine:
                 await self._wait()
             return
         # The first claim does not wait, and its errors are those of `start`.
-        self._accept(await self._claim(self._concurrency, 0))
+        await self._claim(self._concurrency, 0)
         logger.info("worker %s has started: %s", self._worker_id, ", ".join(self._handlers))
         self.started.set_result(None)
         while not self._is_stopping:
@@ -203,7 +233,7 @@ class Engine:
                 await self._wait(1)
                 continue
             try:
-                self._accept(await self._claim(count, _CLAIM_WAIT_SECONDS))
+                await self._claim(count, _CLAIM_WAIT_SECONDS)
             except QuorumQError as error:
                 logger.warning("could not claim tasks: %s", error)
                 if not self._is_stopping:
@@ -222,15 +252,14 @@ class Engine:
         """Starts the handlers of the tasks that are ready, and returns their number."""
 
         async def claim() -> int:
-            records = await self._claim(count, 0) if (count := self._free_slots()) > 0 else ()
-            self._accept(records)
-            return len(records)
+            return await self._claim(count, 0) if (count := self._free_slots()) > 0 else 0
 
         if self._loop is None or self._is_stopping:
             return 0
         return asyncio.run_coroutine_threadsafe(claim(), self._loop).result()
 
-    async def _claim(self, count: int, wait: int) -> Sequence[Json]:
+    async def _claim(self, count: int, wait: int) -> int:
+        """Starts the handlers of the tasks that it gets, and returns their number."""
         fields = {"workerId": self._worker_id, "count": count, "waitSeconds": wait}
         request = Request(
             "POST",
@@ -239,9 +268,13 @@ class Engine:
             reports_doubt=False,
             wait_seconds=wait,
             patience_seconds=_CLAIM_PATIENCE_SECONDS,
+            on_doubt=self._has_lost_claim.set,
         )
-        response = await self._transport.request(request, is_wanted=lambda: not self._is_stopping)
-        return response["tasks"] if response else ()
+        async with self._claiming:
+            response = await self._transport.request(request, None, lambda: not self._is_stopping)
+            records = response["tasks"] if response else ()
+            self._accept(records)
+        return len(records)
 
     def _accept(self, records: Sequence[Json]) -> None:
         if self._application_loop is not None and self._application_loop.is_closed():
@@ -266,8 +299,14 @@ class Engine:
             logger.exception("could not settle task %s", execution.context.task.id)
         finally:
             self._leases.discard(lease)
+            if not lease.is_settled:
+                self._unsettled.append(_key_of(lease.task.raw))
             if not execution.done.done() and not lease.was_parked:
                 self._overrunning.append(execution)
+
+
+def _key_of(record: Mapping[str, Any]) -> tuple[str, str]:
+    return record["id"], record["leaseToken"]
 
 
 def _seconds_of(options: Mapping[str, object], name: str, low: float) -> float | None:

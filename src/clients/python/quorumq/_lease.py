@@ -43,7 +43,8 @@ async def release(transport: Transport, record: Json) -> None:
     try:
         await transport.request(_request_of(record, "abandon", {}))
     except QuorumQError as error:
-        logger.warning("could not return task %s: %s", record["id"], error)
+        if error.code not in ("lease_lost", "not_found"):
+            logger.warning("could not return task %s: %s", record["id"], error)
 
 
 def _request_of(record: Json, route: str, fields: Json) -> Request:
@@ -88,6 +89,8 @@ class Lease:
         self._resumption: Json | None = None
         self.is_stopping = False
         self.was_parked = False
+        self.is_settled = False
+        """Whether the server has confirmed the end of the lease."""
         self._output = execution.state.output
         self._output.on_due = self._on_output
         self._output_jobs: set[asyncio.Task[None]] = set()
@@ -348,6 +351,7 @@ class Lease:
             if error.code not in ("lease_lost", "not_found"):
                 is_changed = error.code == "precondition_failed"
                 return await self._settle(ABANDON if is_changed else failure(error))
+        self.is_settled = True
         if settlement.fields.get("tentative"):
             self._is_suspended = True
             self._send_resumption()
@@ -380,6 +384,7 @@ class Lease:
             fields["cost"] = self._execution.state.cost
         try:
             await self._send(settlement.route, fields, self._seconds_left())
+            self.is_settled = True
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
             if is_content and "result" in fields:

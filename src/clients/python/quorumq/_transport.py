@@ -82,6 +82,8 @@ class Request:
     """Whether the response is returned as a pair with its ETag."""
     other_body: Callable[[], bytes] | None = None
     """Returns a body for another shard, for a request that has found no leader."""
+    on_doubt: Callable[[], None] | None = None
+    """Called for each failed attempt that may have taken effect."""
 
 
 def backoff_seconds(failures: int) -> float:
@@ -157,6 +159,8 @@ class Transport:
             try:
                 return await self.attempt(request, retries.deadline, retries.count)
             except QuorumQError as error:
+                if request.on_doubt is not None and error.code in AMBIGUOUS:
+                    request.on_doubt()
                 delay = retries.delay_after(error)
                 if request.other_body is not None and retries.may_move(error):
                     request = replace(request, body=request.other_body())

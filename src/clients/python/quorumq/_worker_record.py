@@ -23,6 +23,7 @@ from pathlib import Path
 from ._errors import QuorumQError
 from ._lease import logger
 from ._options import encode_json
+from ._records import Json
 from ._transport import VERSION, Request, Transport
 
 # A predecessor may still be exiting, so a new worker checks once a second for this long.
@@ -65,6 +66,13 @@ class WorkerRecord:
         if path is not None:
             with suppress(OSError):
                 path.unlink()
+
+    async def leases(self) -> list[Json]:
+        """Returns the `id`, `leaseToken` and `workerId` of this worker's leases on the server."""
+        fields = {"workerId": self.worker_id, "key": self._contents["key"], "dryRun": True}
+        request = Request("POST", "/workers/recover", encode_json(fields), reports_doubt=False)
+        response = await self._transport.request(request)
+        return [{**one, "workerId": self.worker_id} for one in response["leases"]]
 
     async def recover_predecessors(self) -> None:
         for _ in range(_CHECK_SECONDS):

@@ -93,6 +93,9 @@ export const recoverWorkerBody = strictObject({
   signaled: Optional(
     apiField.boolean("Whether a signal ended the worker, so that the attempts do not count"),
   ),
+  dryRun: Optional(
+    apiField.boolean("Only list the leases, so that a running worker finds those of a lost claim"),
+  ),
 });
 
 export const nackBody = strictObject({
@@ -172,7 +175,18 @@ export const abandonedSchema = namedObject(
 
 export const recoveredSchema = namedObject(
   "Recovered",
-  { tasks: apiField.integer("The number of leases that were ended") },
+  {
+    tasks: apiField.integer("The number of leases that were ended"),
+    leases: Optional(
+      Type.Array(
+        Type.Object({
+          id: apiField.uuid("ID of the task"),
+          leaseToken: apiField.string("Token of the lease"),
+        }),
+        { description: "With dryRun: the worker's leases" },
+      ),
+    ),
+  },
   { tasks: 3 },
 );
 

@@ -136,10 +136,14 @@ export const settleRoutes = [
     body: recoverWorkerBody,
     example: { workerId: "web-1:4711 #0f9a62281c5b3655", key: "5f1c0a7e9b3d42c8a6e4d2f0b8c61739" },
     response: [200, recoveredSchema, "The leases have ended"],
-    async handle({ deps, tenant, identity, body: { workerId, key, signaled = false } }) {
+    async handle({ deps, tenant, identity, body: { workerId, key, signaled = false, dryRun } }) {
       checkWorkerKey(workerId, key);
       const allowed = identity.queues && [...identity.queues];
       const leases = await deps.admin.leasesOf({ tenant, allowed, workerId });
+      if (dryRun) {
+        const listed = leases.map(({ id, leaseToken }) => ({ id, leaseToken: String(leaseToken) }));
+        return { tasks: 0, leases: listed };
+      }
       const batch = deps.router.settleBatch(tenant, workerId, "always");
       return { tasks: await endLeases(batch, leases, signaled) };
     },

@@ -50,6 +50,18 @@ test("after a signal the tasks return without an attempt, unless they have only 
   deepEqual(await recover({ signaled: true }), { tasks: 0 });
 });
 
+test("a dry run lists the leases, and ends none", async () => {
+  const { send, lease, recover } = await start();
+  const read = await lease("a");
+  await lease("b", {}, "another worker");
+  const [{ id, leaseToken }] = (await recover({ dryRun: true }))["leases"] as [
+    Record<string, string>,
+  ];
+  deepEqual(await read(), ["leased", 1]);
+  await send("POST /tasks/:id/abandon", { leaseToken }, { id });
+  deepEqual(await recover({ dryRun: true }), { tasks: 0, leases: [] });
+});
+
 test("without a signal it is a crash", async () => {
   const { send, lease, recover, wait } = await start();
   await send("PUT /queues/:queue", { maxCrashes: 2 }, { queue: "a" });
