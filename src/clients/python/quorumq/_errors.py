@@ -79,6 +79,10 @@ class TaskFailedError(Exception):
         text = f"task {task.id} of the queue {task.queue} finished as {task.state}"
         return f"{text}: {task.error}" if task.error else text
 
+    def __repr__(self) -> str:
+        """Without the task, whose payload does not belong in a log."""
+        return f"{type(self).__name__}({str(self)!r})"
+
 
 class FailTask(Exception):
     """Raised by a handler to fail its task without a retry. `result` is stored with the failure."""
