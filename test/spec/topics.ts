@@ -559,7 +559,8 @@ function finishHandler(g: Generator, outcome: string, { name }: TaskStep, task: 
   const fields = { leaseToken: "latest", ...body };
   if (g.random.chance(0.8))
     g.plan(() => request(`POST /tasks/:id/${action}`, { id: task.name }, fields));
-  return { op: "finish", outcome, name, ...(g.random.chance(0.3) && { hasBranches: true }) };
+  const [hasBranches, hasRunningSteps] = [g.maybe(0.3, true), g.maybe(0.2, true)];
+  return { op: "finish", outcome, name, hasBranches, hasRunningSteps };
 }
 
 const isSuspended = (task: Task) => stepsOf(task).suspension !== null;

@@ -65,7 +65,7 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
   const { name, kind, state, until, childId, childState } = step;
   const isTaskFinished = isFinishedState(task.state);
   const isWaiting = state === "waiting";
-  const hasResult = state === "completed" || state === "running";
+  const hasResult = state === "completed" || (state === "running" && kind === "loop");
   const { start, length } = stepExtent(task, step, now.value);
   const canSignal = isWaiting && kind === "signal" && acceptsSignals(task) && hasRole("producer");
   const side = (

@@ -65,6 +65,8 @@ export function stepOutcome(step: StepJson): string {
     return `${isTaskFinished ? "was waiting" : "waits"} for ${awaited}`;
   }
   const attempts = plural(step.attempts ?? 0, "attempt");
+  if (kind === "run" && step.attempts === 0 && (isTaskFinished || state === "running"))
+    return isTaskFinished ? "had begun" : "has begun";
   if (state === "retrying")
     return `has failed ${attempts}${isTaskFinished ? "" : ", and is retried"}`;
   const rounds = plural(step.rounds ?? 0, "round");

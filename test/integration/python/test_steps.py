@@ -573,6 +573,15 @@ class InterruptedStepTest(StepCase):
             self.failure_of(handle)
         self.assertEqual(self.effects, ["refund"])
 
+    def test_a_step_that_follows_long_work_is_stored_before_it_begins(self):
+        def handler(payload, context):
+            threading.Event().wait(0.2)
+            steps = self.client.tasks.steps
+            return context.step.run("ship", lambda: [s.state for s in steps(context.task.id).steps])
+
+        with self.client.create_worker(queues=[self.queue], handler=handler):
+            self.assertEqual(self.enqueue().result(DEADLINE), ["running"])
+
     def test_a_branch_reaches_its_step_before_another_is_canceled(self):
         async def handler(payload, context):
             async def ship():

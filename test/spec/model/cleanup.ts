@@ -65,19 +65,18 @@ export interface Finish {
   readonly outcome?: "threw" | "failed" | "cleaned_up" | "yielded";
   readonly name?: string;
   readonly hasBranches?: boolean;
+  readonly hasRunningSteps?: boolean;
 }
 
 export function finishHandler(model: Model, task: Task, item: Finish): Expected {
   const { outcome, name, hasBranches } = item;
   if (outcome === "cleaned_up") return endCleanup(model, task);
   const own = stepsOf(task);
-  if (outcome === "yielded") {
-    own.isWorking = false;
-    return {};
-  }
   const step = own.named(name);
-  if (outcome === "failed") {
-    if (!step || !hasFailed(step)) return stepsHaveChanged;
+  if (outcome === "failed" && !(step && hasFailed(step))) return stepsHaveChanged;
+  own.isWorking &&= item.hasRunningSteps === true;
+  if (outcome === "yielded") return {};
+  if (outcome === "failed" && step) {
     if (step.kind === "run") task.attempts = task.maxAttempts;
     for (const other of own.steps) other.isCause = other === step;
     task.isDecided ||= !own.steps.some(({ provisional }) => provisional);
@@ -85,7 +84,7 @@ export function finishHandler(model: Model, task: Task, item: Finish): Expected 
     own.unpin();
     step.pinned = true;
   }
-  if (!task.ending && !hasBranches) Object.assign(own, { isUnwound: true, isWorking: false });
+  if (!task.ending && !hasBranches) own.isUnwound = true;
   return {};
 }
 

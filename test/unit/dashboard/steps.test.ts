@@ -76,6 +76,7 @@ describe("timeline with steps", () => {
   test("describes retries, loops and canceled steps", () => {
     const cases: readonly [Partial<StepJson>, RegExp][] = [
       [{ state: "retrying", attempts: 2 }, /^has failed 2 attempts, and is retried$/u],
+      [{ state: "running", attempts: 0 }, /^has begun$/u],
       [{ attempts: 3 }, /^completed in .*, after 3 attempts$/u],
       [{ state: "failed", attempts: 5 }, /^failed permanently after 5 attempts/u],
       [{ kind: "loop", state: "running", rounds: 1 }, /^has finished 1 round$/u],

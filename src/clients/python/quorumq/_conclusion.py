@@ -87,6 +87,7 @@ async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     if log.ending is None and await calls.on_loop(execution.has_branches):
         is_last = fields["outcome"] == "failed" or _is_last_failure(execution, error)
         fields["hasBranches"] = not is_last or await calls.on_loop(execution.probe_branches)
+    fields["hasRunningSteps"] = not execution.is_at_rest
     if (await calls.on_loop(lambda: execution.request("finish", fields))).get("isEnding"):
         await calls.on_loop(execution.opened)
     return failure(error, is_final=is_final)

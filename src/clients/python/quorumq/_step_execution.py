@@ -54,8 +54,9 @@ _OVERRUN_SECONDS = 1
 _DRAIN_SECONDS = 5
 # How long an interrupted step may run again after a cancel, before it is aborted.
 _REPEAT_SECONDS = 10
-# How long a cancel waits for the branches that work outside steps to reach such a step.
-_BRANCH_SECONDS = 30
+# A cleanup could not tell whether a `run` with a longer lead has begun, so it is stored first.
+_ANNOUNCED_LEAD_MS = 100
+_ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
@@ -618,9 +619,8 @@ class StepExecution:
 
     def _waits_for_branches(self, call: Call) -> bool:
         """The first outcome after a cancel waits for the calls that may have been interrupted."""
-        if not self._received_order < self.log.interrupted_before < call.order:
-            return False
-        return self._holds_for(self.branches.quiet_seconds if self._are_idle() else _BRANCH_SECONDS)
+        is_first = self._received_order < self.log.interrupted_before < call.order
+        return is_first and self._holds_for(_LEAD_SECONDS)
 
     def _feign_refusals(self) -> None:
         """Gives the calls the outcomes that a cleanup would, without storing them."""
@@ -694,6 +694,8 @@ class StepExecution:
                 _warn_of_refusal(self.link.task.queue)
             if call.item is not None or self._is_refused(call):
                 self._store(call, call.item or _refusal_of(call))
+            elif self._needs_announcement(call):
+                self._store(call, _ANNOUNCEMENT)
             else:
                 attempt = StepAttempt(call, self.state, call.time_limit or self.link.time_limit)
                 self._attempts[call] = attempt
@@ -702,6 +704,10 @@ class StepExecution:
                 self._limit_time()
                 self._resolve(call, attempt)
         self.changed()
+
+    def _needs_announcement(self, call: Call) -> bool:
+        is_new_work = call.step is None and not call.is_cleanup and self.log.ending is None
+        return is_new_work and call.lead_ms > _ANNOUNCED_LEAD_MS
 
     def _refuses_timeout(self, calls: list[Call]) -> bool:
         """Its timer would not survive a suspension, and a replay would not know that it fired."""
@@ -742,7 +748,7 @@ class StepExecution:
         self.log.merge(step)
         self._learn(call)
         call.is_new = True
-        if step["state"] == "retrying":
+        if step["state"] == "retrying" and call.failure is not None:
             self._failed = call
         # Another call may have finished first, unknown to this execution.
         if has_finished(step) and (self._changes > 1 or any(c.is_waiting for c in self._calls)):
@@ -949,7 +955,8 @@ class StepExecution:
         self._is_stale, self._loaded_at = self._is_first_step_unreported, time.monotonic()
         for call in [one for one in self._calls if not one.is_busy]:
             self._learn(call)
-        if log.interrupted_before and not was_ending:
+        has_steps = log.used or log.has_work or "hasSteps" in (log.ending or {})
+        if log.interrupted_before and has_steps and not was_ending:
             # An interrupted step that was aborted at once could not report what it has done before.
             self._abort_at = time.monotonic() + _REPEAT_SECONDS
         elif log.ending is not None and not was_ending:

@@ -41,8 +41,8 @@ const ignore = () => undefined;
 export class Call {
   readonly spec: CallSpec;
   readonly leadMs: number;
-  /** See `StepExecution.receivedOrder`. */
-  readonly afterOrder: number;
+  /** The highest order that the handler had received when it made the call; 0 once that has begun. */
+  afterOrder: number;
   /** Undefined until it is stored. */
   step: StoredStep | undefined;
   /** Whether its function or its request is in progress. */

@@ -104,7 +104,13 @@ async function report(execution: StepExecution, error: unknown): Promise<void> {
   let hasBranches = log.ending === null && execution.mayHaveBranches;
   if (hasBranches && (isStored || isLastFailure(execution, error)))
     hasBranches = await execution.probeBranches();
-  const fields = fieldsOf({ name, outcome, hasBranches: hasBranches || undefined });
+  const hasRunningSteps = execution.hasOpenCalls(true) || undefined;
+  const fields = fieldsOf({
+    name,
+    outcome,
+    hasBranches: hasBranches || undefined,
+    hasRunningSteps,
+  });
   const { isEnding } = await execution.send("finish", fields);
   if (isEnding) await execution.opened();
 }

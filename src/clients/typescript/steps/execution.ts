@@ -187,7 +187,7 @@ export class StepExecution implements StepListener {
     for (;;) {
       const step = await (this.startAtOnce(call) ? null : this.turnOf(call));
       if (step !== null) return step;
-      await this.begin(call, isLate && !isFirst);
+      await this.begin(call, isLate && (!isFirst || leadMs > constants.clientStepGraceMs));
       // Its round or its handler has ended meanwhile, so its outcome was not stored.
       if (!this.calls.has(call)) return neverSettles();
       if (this.deliverAtOnce(call)) return call.step as StoredStep;
@@ -613,7 +613,8 @@ export class StepExecution implements StepListener {
     else log.add(response);
     for (const call of this.calls) if (!call.isBusy) this.learn(call);
     if (wasEnding || log.ending === null) return;
-    if (log.ending.interruptedBefore === undefined) this.abortWork(!isWhole);
+    const hasSteps = log.used.size > 0 || log.ending.hasSteps || log.hasWork;
+    if (log.ending.interruptedBefore === undefined || !hasSteps) this.abortWork(!isWhole);
     else this.abortLater();
   }
 
@@ -628,6 +629,7 @@ export class StepExecution implements StepListener {
   private abortLater(): void {
     this.abortTimer?.cancel();
     this.abortTimer = realTimers.after(constants.clientStepRepeatMs, () => this.abortWork(true));
+    this.abortTimer.unref?.();
   }
 
   private reasonOfEnding(): Error {
@@ -685,6 +687,7 @@ export class StepExecution implements StepListener {
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
       }
+      if (!isRefused) call.afterOrder = 0;
       const request = isRefused && kind === "run" ? refusalOf(call) : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
       const { step = request.step }: StepResponse =

@@ -29,8 +29,9 @@ export const changeFlags = {
   hasFailureHook: 64,
   /** The flags are one byte, so this one shares its bit with one of another op. */
   hasSteps: 32,
-  /** finish. It also shares its bit. */
+  /** finish. These also share their bits. */
   hasBranches: 32,
+  hasRunningSteps: 64,
   /** invoke, wait_batch: the token may not read the batch. */
   isBatchHidden: 128,
 } as const;

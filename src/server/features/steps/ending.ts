@@ -73,13 +73,13 @@ export function finishHandler(steps: TaskSteps, change: StepChange): QueueError 
   const { state, block, offset } = steps;
   const outcome = finishOutcomes[number];
   if (outcome === "cleaned_up") return steps.flags & endingFlags ? endCleanup(steps) : notEnding;
+  const step = name === "" ? null : steps.step(name);
+  if (outcome === "failed" && (step === null || !isFailure(step.state))) return stepsHaveChanged;
+  if ((change.flags & changeFlags.hasRunningSteps) === 0) steps.flags &= ~stepFlags.isWorking;
   if (outcome === "yielded") {
-    steps.flags &= ~stepFlags.isWorking;
     steps.commit();
     return null;
   }
-  const step = name === "" ? null : steps.step(name);
-  if (outcome === "failed" && (step === null || !isFailure(step.state))) return stepsHaveChanged;
   const flag = outcome === "failed" ? entryFlags.isCause : entryFlags.isPinned;
   if (step !== null) {
     steps.clearFlag(flag);
@@ -88,8 +88,7 @@ export function finishHandler(steps: TaskSteps, change: StepChange): QueueError 
     });
   }
   const hasBranches = (change.flags & changeFlags.hasBranches) !== 0;
-  if ((steps.flags & endingFlags) === 0 && !hasBranches)
-    steps.flags = (steps.flags | stepFlags.isUnwound) & ~stepFlags.isWorking;
+  if ((steps.flags & endingFlags) === 0 && !hasBranches) steps.flags |= stepFlags.isUnwound;
   if (outcome === "failed") {
     if (step?.kind === entryKind.run)
       block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));

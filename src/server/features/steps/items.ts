@@ -74,7 +74,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   suspend: new Set([...common, "names", "name", "tentative", "coalesce"]),
   stay: new Set(common),
   resume: new Set([...common, "leadMs"]),
-  finish: new Set([...common, "outcome", "name", "hasBranches"]),
+  finish: new Set([...common, "outcome", "name", "hasBranches", "hasRunningSteps"]),
 };
 
 /** The ops that need no `name`. */
@@ -158,6 +158,7 @@ function flagsOf(item: Item): number {
     (item.coalesce ? changeFlags.coalesces : 0) |
     (item.hasSteps ? changeFlags.hasSteps : 0) |
     (item.hasBranches ? changeFlags.hasBranches : 0) |
+    (item.hasRunningSteps ? changeFlags.hasRunningSteps : 0) |
     (item.failureHook ? changeFlags.hasFailureHook : 0)
   );
 }

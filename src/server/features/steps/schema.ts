@@ -116,6 +116,9 @@ export const stepItemBody = strictObject(
     hasBranches: Optional(
       boolean("For finish: whether other branches of the handler need a cleanup if the task fails"),
     ),
+    hasRunningSteps: Optional(
+      boolean("For finish: whether a step has begun, and its outcome is not stored"),
+    ),
   },
   "StepItem",
 );

@@ -414,6 +414,7 @@ describe("hooks", () => {
       let stopped: Promise<unknown> | undefined;
       let runs = 0;
       const handler = async ({ step }: HandlerContext) => {
+        await Promise.all([step.run("check", () => 1), step.run("reserve", () => 2)]);
         await step.run("charge", () => {
           if (way === "stops") stopped = worker.stop();
         });
