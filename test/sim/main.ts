@@ -7,15 +7,25 @@
  *   npm run sim -- --seeds 5000 --first-seed 7000    a range of seeds, on all cores
  *   ... --world placement                            only this environment; see `worlds`
  *   ... --seconds 300                                start no seed after this time
+ *   ... --threads 1                                  use this many cores
  *   ... --seed 0x1f --world node --keep "the bug"    add a failing seed to the regressions
  */
 import { randomInt } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { isNightly } from "../prerequisites.ts";
-import { argumentsOf, type Job, type Outcome, play, type WorldName, worlds } from "./play.ts";
+import {
+  argumentsOf,
+  type Job,
+  nameOf,
+  type Outcome,
+  play,
+  type WorldName,
+  worlds,
+} from "./play.ts";
 import { type Regression, regressions } from "./regressions.ts";
-import { playAll, range, type Totals } from "./seeds.ts";
+import { playAll, range, sumOutcomes, type Totals } from "./seeds.ts";
 import { ciBars, missedBars, summaryOf } from "./summary.ts";
 
 /** Number of fixed seeds, counted from 1. A seed of `long` takes about two minutes. */
@@ -23,7 +33,10 @@ const counts: Readonly<Record<WorldName, number>> = isNightly
   ? { node: 150, cluster: 180, placement: 20, margin: 100, long: 2 }
   : { node: 30, cluster: 32, placement: 1, margin: 1, long: 0 };
 
-/** Prints a line of progress after this many seeds; failures are printed at once. */
+/**
+ * Prints the totals after this many seeds, and after each seed of `long`, so that a run that is
+ * interrupted has still reported its hours. Failures are printed at once.
+ */
 const progressEvery = 100;
 
 const { values } = parseArgs({
@@ -33,12 +46,15 @@ const { values } = parseArgs({
     "first-seed": { type: "string" },
     world: { type: "string" },
     seconds: { type: "string", default: "Infinity" },
+    threads: { type: "string", default: String(availableParallelism()) },
     keep: { type: "string" },
   },
 });
 
 const chosen = worlds.filter((world) => values.world === undefined || world === values.world);
 if (chosen.length === 0) throw new Error(`--world: ${worlds.join(" or ")}`);
+const threads = numberOf(values.threads);
+if (threads === 0) throw new Error("--threads: 1 or more");
 
 if (values.seed !== undefined) {
   for (const world of chosen) await playOne({ world, seed: numberOf(values.seed) });
@@ -85,12 +101,16 @@ function keep({ world, seed }: Job, found: string): void {
 }
 
 function playMany(jobs: readonly Job[]): Promise<Totals> {
-  let count = 0;
+  const outcomes: Outcome[] = [];
   const ended = (outcome: Outcome) => {
     if (outcome.kind === "failed") console.log(outcome.text);
-    if (++count % progressEvery === 0) console.log(`${count} of ${jobs.length} seeds`);
+    const count = outcomes.push(outcome);
+    if (outcome.job.world !== "long" && count % progressEvery !== 0) return;
+    const result = outcome.kind === "passed" ? `hash ${outcome.hash}` : "failed";
+    const totals = summaryOf(sumOutcomes(outcomes), cpuSeconds());
+    console.log(`${count} of ${jobs.length} (${nameOf(outcome.job)}, ${result}): ${totals}`);
   };
-  return playAll(jobs, ended, { seconds: Number(values.seconds) });
+  return playAll(jobs, ended, { seconds: Number(values.seconds), threads });
 }
 
 function report(totals: Totals, missed: readonly string[] = []): void {

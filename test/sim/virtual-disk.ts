@@ -121,7 +121,7 @@ export class VirtualDisk {
   }
 
   parent(path: string): Place {
-    const names = namesOf(path);
+    const names = [...namesOf(path)];
     const name = names.pop();
     if (name === undefined) throw new StorageError("io", `${path}: has no parent`);
     return { directory: this.directory(`/${names.join("/")}`), name };
@@ -197,6 +197,17 @@ function holds({ directory, name }: Place, node: VirtualNode): boolean {
   return directory.entries.get(name) === node;
 }
 
-function namesOf(path: string): string[] {
-  return path.split("/").filter((name) => name !== "");
+/** The checkers resolve the same few paths after most events. */
+const splitPaths = new Map<string, readonly string[]>();
+/** Far more paths than one run uses. */
+const splitPathsMax = 10_000;
+
+function namesOf(path: string): readonly string[] {
+  let names = splitPaths.get(path);
+  if (!names) {
+    if (splitPaths.size >= splitPathsMax) splitPaths.clear();
+    names = path.split("/").filter((name) => name !== "");
+    splitPaths.set(path, names);
+  }
+  return names;
 }

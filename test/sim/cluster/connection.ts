@@ -100,7 +100,11 @@ export class Connection {
   readonly notified: [boolean, boolean] = [false, false];
   /** Frames that would arrive after this time are lost. */
   lostFromUs = Number.POSITIVE_INFINITY;
-  private readonly sendQueues = new Map<string, SendQueue>();
+  /** By the side of the sender. */
+  private readonly sendQueues = [
+    new Map<Channel, SendQueue>(),
+    new Map<Channel, SendQueue>(),
+  ] as const;
   private readonly time: VirtualTime;
   private readonly bytesPerUs: number;
 
@@ -119,19 +123,16 @@ export class Connection {
   }
 
   sendQueue(from: SimTransport, channel: Channel): SendQueue {
-    const name = `${this.sideOf(from)} ${channel}`;
-    let sendQueue = this.sendQueues.get(name);
+    const sendQueues = this.sendQueues[this.sideOf(from)];
+    let sendQueue = sendQueues.get(channel);
     if (!sendQueue) {
       sendQueue = new SendQueue(this.time, this.bytesPerUs);
-      this.sendQueues.set(name, sendQueue);
+      sendQueues.set(channel, sendQueue);
     }
     return sendQueue;
   }
 
   sendQueuesFrom(from: SimTransport): SendQueue[] {
-    const side = String(this.sideOf(from));
-    return [...this.sendQueues]
-      .filter(([name]) => name.startsWith(side))
-      .map(([, sendQueue]) => sendQueue);
+    return [...this.sendQueues[this.sideOf(from)].values()];
   }
 }

@@ -36,6 +36,8 @@ const resetUs = 1_000;
 
 /** One direction between two machines. */
 interface Link {
+  readonly from: string;
+  readonly to: string;
   /** Number of partitions that cut this link. */
   cuts: number;
   /** Incremented by every cut. */
@@ -50,7 +52,10 @@ export class SimNet {
   private readonly random: Stream;
   private readonly profile: NetProfile;
   private readonly running = new Set<SimTransport>();
-  private readonly links = new Map<string, Link>();
+  /** In the order of their first use, in which `healAll` heals them. */
+  private readonly links: Link[] = [];
+  /** By sender and receiver. */
+  private readonly linksByName = new Map<string, Map<string, Link>>();
   /** Pairs of nodes that are connecting. */
   private readonly dialing = new Set<string>();
   /** Called with each frame when it is sent. */
@@ -72,11 +77,12 @@ export class SimNet {
   }
 
   private link(from: string, to: string): Link {
-    const name = `${from}>${to}`;
-    let link = this.links.get(name);
+    const outgoing = this.linksByName.get(from) ?? new Map<string, Link>();
+    let link = outgoing.get(to);
     if (!link) {
-      link = { cuts: 0, number: 0, cloggedUntilUs: 0 };
-      this.links.set(name, link);
+      link = { from, to, cuts: 0, number: 0, cloggedUntilUs: 0 };
+      this.linksByName.set(from, outgoing.set(to, link));
+      this.links.push(link);
     }
     return link;
   }
@@ -112,8 +118,9 @@ export class SimNet {
     for (const other of this.running) {
       if (!transport.lists(other.identity.nodeId)) continue;
       const { storeId } = other.identity;
+      if (transport.connections.has(storeId)) continue;
       const pair = [transport.identity.storeId, storeId].sort((a, b) => a - b).join(" ");
-      if (transport.connections.has(storeId) || this.dialing.has(pair)) continue;
+      if (this.dialing.has(pair)) continue;
       this.dialing.add(pair);
       this.time.after(connectUs, () => {
         this.dialing.delete(pair);
@@ -275,10 +282,9 @@ export class SimNet {
   }
 
   healAll(): void {
-    for (const [name, link] of this.links) {
+    for (const link of this.links) {
       link.cloggedUntilUs = 0;
-      const [from, to] = name.split(">") as [string, string];
-      while (link.cuts > 0) this.heal(from, to);
+      while (link.cuts > 0) this.heal(link.from, link.to);
     }
   }
 

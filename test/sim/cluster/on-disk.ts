@@ -6,11 +6,11 @@ import {
   entryKey,
   logStartKey,
 } from "../../../src/engine/shard/replication/log-store.ts";
-import { journalBytes } from "../../../src/engine/storage/journal.ts";
-import { decodeMark, markKey, readJournal } from "../../../src/engine/storage/journal-format.ts";
+import { decodeMark, journalName, markKey } from "../../../src/engine/storage/journal-format.ts";
 import { readRecord } from "../../../src/engine/storage/record.ts";
 import { createVoteFile, type Vote } from "../../../src/engine/storage/vote-file.ts";
 import { createMemoryFiles } from "../memory-files.ts";
+import { journaledValue } from "./journal-lookup.ts";
 import { root, type SimNode } from "./sim-node.ts";
 
 /**
@@ -19,17 +19,18 @@ import { root, type SimNode } from "./sim-node.ts";
  */
 export function isStored(node: SimNode, shard: ShardId, index: number, term?: number): boolean {
   // A founder may not have created its replica yet when the others commit their first entry.
-  if (!createMemoryFiles(node.disk).existsSync(`${root}/shard-${shard}/current`)) return false;
+  if (!node.disk.find(`${root}/shard-${shard}/current`)) return false;
   const path = node.storePath(shard);
   const { rows } = node.disk.store(path);
   const stored = (key: Buffer) => {
     const record = rows.get(key.toString("latin1"));
     return record && readRecord(key, record);
   };
-  const file = journalBytes(createMemoryFiles(node.disk), path);
-  const journal = readJournal(file, decodeMark(stored(markKey))).rows;
+  const journal = node.disk.directory(path).entries.get(journalName);
+  const mark = decodeMark(stored(markKey));
   const key = entryKey(index);
-  const entry = journal.findLast((row) => row.key.equals(key))?.value ?? stored(key);
+  const entry =
+    (journal?.kind === "file" ? journaledValue(journal.data, mark, key) : undefined) ?? stored(key);
   if (entry) return term === undefined || term === decodeLogEntry(index, entry).term;
   const start = stored(logStartKey);
   return !!start && decodeLogStart(start).compactedIndex >= index;

@@ -101,6 +101,8 @@ export class SimNode {
   /** Mean duration of a disk operation, µs. */
   readonly diskUs: number;
   private readonly logKeepBytes: number;
+  /** By shard: the bytes of the file `current` when it was last parsed, and the path they name. */
+  private readonly storePaths: { readonly current: Buffer; readonly path: string }[] = [];
 
   constructor(sim: ClusterSim, name: string, isInitialMember: boolean) {
     const { seed, clocks } = sim.scenario;
@@ -434,6 +436,11 @@ export class SimNode {
   /** Returns the directory of the shard's current store. */
   storePath(shard: number): string {
     const path = `${root}/shard-${shard}`;
-    return generationPath(path, readCurrent(createMemoryFiles(this.disk), path));
+    const { data } = this.disk.file(`${path}/current`);
+    const known = this.storePaths[shard];
+    if (known?.current.equals(data)) return known.path;
+    const found = generationPath(path, readCurrent(createMemoryFiles(this.disk), path));
+    this.storePaths[shard] = { current: Buffer.from(data), path: found };
+    return found;
   }
 }
