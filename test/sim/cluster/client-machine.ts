@@ -52,7 +52,7 @@ export class ClientMachine {
   private readonly clock: SuspendedClock;
 
   constructor(sim: ClusterSim, name: string) {
-    const { seed, clocks } = sim.scenario;
+    const { seed, clocks, leaseMs } = sim.scenario;
     this.sim = sim;
     this.random = new Stream(seed, name);
     const rate = 1 + (this.random.unit() - 0.5) * 2 * clocks.rate;
@@ -62,7 +62,7 @@ export class ClientMachine {
     this.lease = new LocalLease(this.clock);
     // A replica uses its own clock for up to four seconds, so very inaccurate clocks need longer
     // leases.
-    this.leaseMs = clocks.rate > 0.01 ? 20_000 : 1_500;
+    this.leaseMs = clocks.rate > 0.01 ? 20_000 : 0.75 * leaseMs;
   }
 
   now(): ClockReading {
