@@ -94,6 +94,13 @@ test("a step whose worker has failed counts, although the task is canceled meanw
   }
 });
 
+test("a branch compensates that has not called a step when another fails", async () => {
+  const body: Node = { kind: "io", ms: 3, body: { kind: "run", id: 3 } };
+  const late: Node = { kind: "try", body, finally: { kind: "run", id: 4, cleanup: true } };
+  const all: Node = { kind: "all", id: 1, nodes: [failing(2), late] };
+  await assertAgrees(await runTrial({ ...calm, programs: [{ body: all }] }));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

@@ -147,8 +147,7 @@ export class StepExecution implements StepListener {
   private receivedOrder = 0;
   /** Whether it has received a child's outcome since it last called a step. */
   private isCollecting = false;
-  /** Whether it may have several branches, and whether only those are left after an ending. */
-  private hasBranched = false;
+  /** Whether only the handler's other branches are left after an ending. */
   private isUnwinding = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
@@ -179,7 +178,6 @@ export class StepExecution implements StepListener {
     const afterOrder = isUnbegun ? Number.POSITIVE_INFINITY : this.receivedOrder;
     const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0, afterOrder);
     if (isFirst) this.noteDelivery();
-    this.hasBranched ||= this.calls.size > 0 || (isLate && this.lastDelivered !== "");
     this.calls.add(call);
     this.learn(call);
     this.isCollecting = false;
@@ -315,13 +313,12 @@ export class StepExecution implements StepListener {
 
   /** Resolves when the work that a handler has left behind at its return is done. */
   async finishBranches(): Promise<void> {
-    this.hasBranched = true;
     await this.untilQuiet((call) => this.isOwed(call));
   }
 
-  /** Whether a handler that has ended may have left other branches behind. */
+  /** Whether a handler that has ended may have left other branches behind. One may not have called a step yet. */
   get mayHaveBranches(): boolean {
-    return this.hasBranched || this.hasLateSteps;
+    return this.log.used.size > 0 || this.hasLateSteps;
   }
 
   /**
