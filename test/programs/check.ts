@@ -55,11 +55,20 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
   const at = events.indexOf(retry);
   const isReopened = (step: string) =>
     retry.provisional.some((name) => name === step || name.startsWith(`${step}/`));
-  const stands = (event: TaskEvent) => {
-    if (event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened)) return false;
+  const isUndone = (event: TaskEvent) =>
+    event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened);
+  const from = events.findIndex(isUndone);
+  const isSeenAgain = ({ name, outcome }: Saw) =>
+    events
+      .slice(at)
+      .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
+  const stands = (event: TaskEvent, i: number) => {
+    if (isUndone(event)) return false;
+    // Without that failure, the outcomes that have followed it may come in other places.
+    if (event.kind === "saw" && from >= 0 && i > from && isSeenAgain(event)) return false;
     return event.kind !== "cancel" && (retry.steps.length > 0 || event.kind === "signal");
   };
-  return events.filter((event, i) => i >= at || stands(event));
+  return events.filter((event, i) => i >= at || stands(event, i));
 }
 
 class TaskCheck {
