@@ -36,6 +36,8 @@ export class ScheduledTaskBatch {
   /** The last formatted time, and its string. */
   private timeMs = Number.NaN;
   private time = "";
+  /** The schedule of the last run, whose older runs need no further check. */
+  private checked: Schedule | null = null;
 
   constructor(state: State) {
     this.state = state;
@@ -57,7 +59,8 @@ export class ScheduledTaskBatch {
     const offset = group.count++;
     const run = { atMs, isManual, blockKey: group.key, offset, isDone: false, isMoved: false };
     schedule.runs.push(run);
-    forgetOldRuns(this.state, schedule);
+    forgetOldRuns(this.state, schedule, this.checked === schedule);
+    this.checked = schedule;
     return run;
   }
 
@@ -129,10 +132,14 @@ export function isTracked({ definition }: Schedule, { isManual }: ScheduleRun): 
   return isManual || definition.overlap !== "allow";
 }
 
-/** Keeps the recent runs, and the older ones that are tracked and unfinished. */
-function forgetOldRuns(state: State, schedule: Schedule): void {
+/**
+ * Keeps the recent runs, and the older ones that are tracked and unfinished.
+ * @param checksOne - checks only the run that has just become old
+ */
+function forgetOldRuns(state: State, schedule: Schedule, checksOne: boolean): void {
   const { runs } = schedule;
-  for (let i = runs.length - constants.scheduleRunsKept - 1; i >= 0; i--) {
+  const last = runs.length - constants.scheduleRunsKept - 1;
+  for (let i = last; i >= (checksOne ? Math.max(last, 0) : 0); i--) {
     const run = runs[i] as ScheduleRun;
     if (!(isTracked(schedule, run) && isUnfinished(state, run))) runs.splice(i, 1);
   }

@@ -195,3 +195,14 @@ test("a schedule runs although the shard has no capacity for another fairness ke
   );
   assert.deepEqual(harness.times(), ["12:01:00"]);
 });
+
+test("a backfill looks at the earlier runs once per command, not once per run", (t) => {
+  const harness = new Requests("allow");
+  const seconds = (from: number, count: number) =>
+    Array.from({ length: count }, (_, i) => at("10:00:00") + 1000 * (from + i));
+  harness.request(seconds(0, 200));
+  const lookups = t.mock.method(harness.state.ids, "find");
+  harness.request(seconds(200, 40));
+  assert.equal(harness.times().length, 241);
+  assert.ok(lookups.mock.callCount() < 1000, `${lookups.mock.callCount()} lookups`);
+});
