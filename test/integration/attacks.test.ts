@@ -271,13 +271,21 @@ test("every feature has a load", () => {
   assert.deepEqual(Object.keys(featureLoads).sort(), features.map(({ name }) => name).sort());
 });
 
-// On a busy machine, three nodes under these loads can lose their leader, which fails requests.
 for (const nodes of isNightly ? [1, 3] : [1]) {
   describe(`the loads of the features; nodes: ${nodes}, shards: 4`, () => {
     let cluster: Cluster;
     before(async () => {
-      const env = { ...tokensEnv(directory.path), QUORUMQ_ROUTING: "forward" };
-      cluster = await Cluster.start({ nodes, shards: 4, env });
+      // A change of leader fails requests. On two cores, a node can wait 300 ms for the CPU.
+      const settings = { QUORUMQ_ROUTING: "forward", QUORUMQ_RAFT_ELECTION_MS: "1000" };
+      cluster = await Cluster.start({
+        nodes,
+        shards: 4,
+        env: { ...tokensEnv(directory.path), ...settings },
+      });
+      await cluster.until("the preferred leaders", async () => {
+        const leaders = await Promise.all([0, 1, 2, 3].map((shard) => cluster.leader(shard)));
+        return leaders.every((node, shard) => node === cluster.nodes[shard % nodes]) || null;
+      });
     });
     after(() => cluster.stop());
 
