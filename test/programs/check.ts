@@ -62,10 +62,14 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
     events
       .slice(at)
       .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
+  const isRun = ({ name }: Saw) =>
+    events.some((one) => one.kind === "attempt" && one.name === name);
   const stands = (event: TaskEvent, i: number) => {
     if (isUndone(event)) return false;
-    // Without that failure, the outcomes that have followed it may come in other places.
-    if (event.kind === "saw" && from >= 0 && i > from && isSeenAgain(event)) return false;
+    // Without that failure, the outcomes that have followed it may come in other places, and a wait
+    // that the handler has left behind may not end at all.
+    if (event.kind === "saw" && from >= 0 && i > from && (isSeenAgain(event) || !isRun(event)))
+      return false;
     return event.kind !== "cancel" && (retry.steps.length > 0 || event.kind === "signal");
   };
   return events.filter((event, i) => i >= at || stands(event, i));
