@@ -5,8 +5,8 @@
 
 import type { Client, HandlerContext, Worker } from "../../src/clients/typescript/index.ts";
 import { createClient, defineTask } from "../../src/clients/typescript/index.ts";
-import { realClock, realTimers } from "../../src/clients/typescript/steps/execution.ts";
 import type { TestServerLink } from "../../src/clients/typescript/system.ts";
+import { realClock, realTimers } from "../../src/clients/typescript/system.ts";
 import type { Timers } from "../../src/common/base/effects.ts";
 import { Stream } from "../sim/random.ts";
 import type { Fault, Trial } from "./generator.ts";

@@ -103,3 +103,6 @@ export function createClientEffects(): ClientEffects {
     },
   };
 }
+
+/** For what takes real time also under the clock of a test server: a handler's work, and the network. */
+export const { timers: realTimers, clock: realClock } = createClientEffects();

@@ -8,7 +8,8 @@ import {
   PostponeTask,
   TaskFailedError,
 } from "../errors.ts";
-import { realTimers, type StepExecution, yielded } from "./execution.ts";
+import { realTimers } from "../system.ts";
+import { type StepExecution, yielded } from "./execution.ts";
 import { type Ending, fieldsOf, neverSettles } from "./link.ts";
 import { originOf } from "./step-errors.ts";
 

@@ -21,7 +21,7 @@ import { parseTime } from "../../../common/base/rfc3339.ts";
 import { type StepOp, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
 import { warnOnce } from "../logger.ts";
-import { createClientEffects } from "../system.ts";
+import { realClock, realTimers } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
 import { Call, type CallSpec, isStepName, type StepRequest } from "./call.ts";
 import {
@@ -41,9 +41,6 @@ import { failureOfRejected } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
-
-/** The clock of a test server is paused while a handler runs. */
-export const { timers: realTimers, clock: realClock } = createClientEffects();
 
 const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
 

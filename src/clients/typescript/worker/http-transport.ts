@@ -18,7 +18,7 @@ import { requestBatch } from "../http/batch.ts";
 import { jsonField } from "../http/json-source.ts";
 import type { HttpRequester, RequestSpec } from "../http/request.ts";
 import { isLeaderless } from "../retry.ts";
-import { createClientEffects } from "../system.ts";
+import { realClock, realTimers } from "../system.ts";
 import { Connector } from "./connector.ts";
 import {
   deliveryOf,
@@ -38,8 +38,6 @@ import type {
 
 /** How often a request tries each address before the connection counts as lost. */
 const rounds = 3;
-/** A race on the network takes real time, also under the clock of a test. */
-const real = createClientEffects();
 
 /** The requests of one period in the state `open`. */
 interface Session {
@@ -123,7 +121,7 @@ export class HttpTransport implements WorkerTransport {
         if (this.session === session && !abort.signal.aborted) this.drop(asQuorumQError(thrown));
       },
     );
-    session.claim = { abort, done, sentMs: real.clock.monotonicMs() };
+    session.claim = { abort, done, sentMs: realClock.monotonicMs() };
   }
 
   /** Polls until there are tasks. */
@@ -297,8 +295,8 @@ export class HttpTransport implements WorkerTransport {
     // The node releases the tasks of a claim whose client has left, but not those of a response that
     // is already on its way. That is likely only for a recent claim, which therefore may finish.
     const graceMs = this.http.effects.testServer ? 0 : constants.clientClaimGraceMs;
-    const leftMs = claim.sentMs + graceMs - real.clock.monotonicMs();
-    const timer = real.timers.after(leftMs, () => claim.abort.abort());
+    const leftMs = claim.sentMs + graceMs - realClock.monotonicMs();
+    const timer = realTimers.after(leftMs, () => claim.abort.abort());
     void claim.done.then(() => timer.cancel());
   }
 

@@ -21,7 +21,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { isMemoryTight } from "../host.ts";
 import { warnOnce } from "../logger.ts";
-import { realClock, realTimers } from "../steps/execution.ts";
+import { realClock, realTimers } from "../system.ts";
 import type { LeasedTask } from "./leased-task.ts";
 
 export interface ParkingDeps {

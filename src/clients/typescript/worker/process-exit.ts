@@ -9,7 +9,7 @@ import { constants as osConstants } from "node:os";
 import { constants } from "../../../common/base/constants/index.ts";
 import { defaultUrl } from "../client-options.ts";
 import type { ClusterConnection } from "../connection.ts";
-import { realTimers } from "../steps/execution.ts";
+import { realTimers } from "../system.ts";
 import type { ProcessWorker, WorkerOptions } from "./options.ts";
 import { WorkerRecord } from "./worker-record.ts";
 

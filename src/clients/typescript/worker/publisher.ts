@@ -5,7 +5,7 @@ import type { ClusterConnection } from "../connection.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { invalidArgument } from "../errors.ts";
 import { preparePublication } from "../namespaces/definitions.ts";
-import { realTimers } from "../steps/execution.ts";
+import { realTimers } from "../system.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 
 export class Publisher {

@@ -19,7 +19,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { describeThrown } from "../error-text.ts";
 import { realWallMs } from "../real-time.ts";
-import { realTimers } from "../steps/execution.ts";
+import { realTimers } from "../system.ts";
 import { workerKey, workerName } from "./worker-name.ts";
 
 interface Contents {

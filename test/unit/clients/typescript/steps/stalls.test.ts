@@ -8,8 +8,8 @@ import {
   type HandlerContext,
   type WorkerSettings,
 } from "../../../../../src/clients/typescript/index.ts";
-import { realClock, realTimers } from "../../../../../src/clients/typescript/steps/execution.ts";
 import type { TestServerLink } from "../../../../../src/clients/typescript/system.ts";
+import { realClock, realTimers } from "../../../../../src/clients/typescript/system.ts";
 import { VirtualNode } from "../../../../programs/node.ts";
 import { Stream } from "../../../../sim/random.ts";
 import { createLimiter } from "./harness.ts";
