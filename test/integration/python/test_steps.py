@@ -573,6 +573,22 @@ class InterruptedStepTest(StepCase):
             self.failure_of(handle)
         self.assertEqual(self.effects, ["refund"])
 
+    def test_a_task_stays_canceled_if_a_loop_has_caught_the_refusal(self):
+        def body(_, round):
+            with suppress(QuorumQError):
+                round.step.wait_for("go")
+            return round.done(None)
+
+        def handler(payload, context):
+            context.step.loop("poll", 0, body)
+            context.step.cleanup.sleep("pause", "10ms")
+
+        with self.client.create_worker(queues=[self.queue], handler=handler):
+            handle = self.enqueue()
+            self.suspended(handle)
+            handle.cancel()
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+
     def test_a_step_that_follows_long_work_is_stored_before_it_begins(self):
         def handler(payload, context):
             threading.Event().wait(0.2)

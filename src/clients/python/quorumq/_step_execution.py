@@ -689,6 +689,10 @@ class StepExecution:
                 rule = f"a task has at most {_STEPS_MAX} steps; use step.loop or child tasks"
                 self._reject(call, self.fail(f"the step {call.name!r} cannot be stored: {rule}"))
                 continue
+            if call.kind == "loop" and call.item and self.was_refused and not call.is_cleanup:
+                # A checkpoint would drop a refused step, and a replay would then complete the task.
+                self._on_stored(call, call.item.step or {})
+                continue
             call.is_busy = True
             if self._is_refused(call) and self.was_refused:
                 _warn_of_refusal(self.link.task.queue)

@@ -684,8 +684,10 @@ export class StepExecution implements StepListener {
       if (!isRefused) call.afterOrder = 0;
       const request = isRefused && kind === "run" ? refusalOf(call) : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
+      // A checkpoint would drop a refused step, and a replay would then complete the task.
+      const isUnstored = this.phase === "probing" || (this.wasRefused && !spec.isCleanup);
       const { step = request.step }: StepResponse =
-        this.phase === "probing" && kind === "loop"
+        isUnstored && kind === "loop"
           ? {}
           : await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;

@@ -385,6 +385,19 @@ describe("hooks", () => {
     assert.deepEqual(effects, ["rent", "rent", "return", "hook"]);
   });
 
+  test("a task stays canceled if a loop has caught the refusal, and its hook waits", async (t) => {
+    const handler = ({ step }: HandlerContext) =>
+      step.loop("poll", 0, async (_, round) =>
+        round.done(await round.step.waitFor("go").catch(String)),
+      );
+    const onCancel = (_: unknown, { step }: HandlerContext) => step.sleep("pause", "1s");
+    const { advance, drain, handle } = await startTask(t, handler, { config: { onCancel } });
+    await drain();
+    await handle.cancel();
+    await advance("1m");
+    assert.equal((await handle.get()).state, "canceled");
+  });
+
   test("a step that kills its worker each time does not prevent the cleanup", async (t) => {
     const { effects, call } = services();
     const handler = async ({ step }: HandlerContext) => {
