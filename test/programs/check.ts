@@ -57,7 +57,7 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
     retry.provisional.some((name) => name === step || name.startsWith(`${step}/`));
   const isUndone = (event: TaskEvent) =>
     event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened);
-  const from = events.findIndex(isUndone);
+  const from = events.findIndex((event) => isUndone(event) || event.kind === "cancel");
   const isSeenAgain = ({ name, outcome }: Saw) =>
     events
       .slice(at)
@@ -66,7 +66,7 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
     events.some((one) => one.kind === "attempt" && one.name === name);
   const stands = (event: TaskEvent, i: number) => {
     if (isUndone(event)) return false;
-    // Without that failure, the outcomes that have followed it may come in other places, and a wait
+    // Without that failure or cancel, the outcomes that have followed it may come in other places, and a wait
     // that the handler has left behind may not end at all.
     if (event.kind === "saw" && from >= 0 && i > from && (isSeenAgain(event) || !isRun(event)))
       return false;

@@ -2,7 +2,7 @@
  * `npm run test:programs` runs random programs durably and against the reference. The exit code is 1 if
  * they differ.
  *
- *   --programs 20000       number of programs; default: 2,000
+ *   --programs 500         number of programs; default and maximum: 2,000
  *   --first-seed 4711      default: random
  *   --seed 4711,4712       only these seeds
  *   --failures 5           stop after this many differences; default: 1
@@ -25,6 +25,9 @@ const { values } = parseArgs({
     requests: { type: "boolean", default: false },
   },
 });
+
+// The workers of a trial are never stopped, and stay in memory. With a full heap they park no executions.
+if (!(Number(values.programs) <= 2000)) throw new Error("--programs: at most 2000 per process");
 
 const totals = { programs: 0, passed: 0, failed: 0 };
 const counts = new Map<string, number>();
