@@ -225,16 +225,15 @@ class AbortTest(WorkerCase):
         self.assertEqual((long.get().state, long.get().attempts), ("ready", 0))
 
     def test_a_stop_returns_the_tasks_of_a_claim_in_flight(self):
-        claim, started = _engine.Engine._claim, []
+        accept, started = _engine.Engine._accept, []
 
-        async def stop_before_response(engine, count, wait):
-            records = await claim(engine, count, wait)
+        def stop_before_response(engine, records):
             if records:
                 engine.stop()
-            return records
+            accept(engine, records)
 
         handle = self.enqueue()
-        with mock.patch.object(_engine.Engine, "_claim", stop_before_response):
+        with mock.patch.object(_engine.Engine, "_accept", stop_before_response):
             self.client.create_worker(
                 queues=[self.queue], handler=lambda p: started.append(p)
             ).run()
