@@ -283,8 +283,10 @@ for (const nodes of isNightly ? [1, 3] : [1]) {
         env: { ...tokensEnv(directory.path), ...settings },
       });
       await cluster.until("the preferred leaders", async () => {
-        const leaders = await Promise.all([0, 1, 2, 3].map((shard) => cluster.leader(shard)));
-        return leaders.every((node, shard) => node === cluster.nodes[shard % nodes]) || null;
+        const groups = await groupsOf(cluster.node("n1").url);
+        const isPreferred = ({ leaderId }: GroupStatus, shard: number) =>
+          leaderId === cluster.nodes[shard % nodes]?.id;
+        return (groups.length === 4 && groups.every(isPreferred)) || null;
       });
     });
     after(() => cluster.stop());
