@@ -217,6 +217,7 @@ describe("the Python client", requires(program("python3")), () => {
       "test_steps.StepTest",
       "test_steps.AsyncStepTest",
       "test_steps.InterruptedStepTest",
+      "test_steps.LateCompensationTest",
       "test_steps.RestoredErrorTest",
       "test_restarts",
       "test_values",

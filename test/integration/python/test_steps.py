@@ -521,6 +521,44 @@ class StepTest(StepCase):
         self.assertEqual(self.names(handle), ["a"])
 
 
+@mock.patch.object(_step_execution, "_WORK_SECONDS", 1)
+class LateCompensationTest(StepCase):
+    """A thread of a shared pool works before its compensation, and the handler does not wait."""
+
+    def cancel_with(self, work):
+        effects, pool = [], ThreadPoolExecutor()
+        self.addCleanup(pool.shutdown)
+
+        def handler(payload, context):
+            def branch():
+                try:
+                    context.step.wait_for("paid")
+                except QuorumQError:
+                    work()
+                    context.step.cleanup.run("refund", lambda: effects.append("refund"))
+
+            pool.submit(branch)
+            context.step.sleep("day", "1d")
+
+        with self.client.create_worker(queues=[self.queue], handler=handler):
+            handle = self.enqueue()
+            until(lambda: len(self.names(handle)) == 2)
+            handle.cancel()
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+        return handle, effects
+
+    def test_it_is_awaited(self):
+        self.assertEqual(self.cancel_with(lambda: threading.Event().wait(0.2))[1], ["refund"])
+
+    def test_it_is_reported_if_the_task_has_finished(self):
+        finished = threading.Event()
+        with self.assertLogs("quorumq.worker", "ERROR") as logs:
+            handle, _ = self.cancel_with(lambda: finished.wait(DEADLINE))
+            finished.set()
+            until(lambda: logs.output)
+        self.assertIn(f"step.cleanup.run does not run for the task {handle.id}", logs.output[0])
+
+
 class InterruptedStepTest(StepCase):
     """An order is canceled while no worker has it."""
 
@@ -648,8 +686,36 @@ class AsyncStepTest(StepCase):
             await asyncio.gather(step.run("bad", lambda: throw(FailTask("no"))), use())
 
         def script():
-            self.assertIn("no", str(self.failure_of(self.enqueue())))
+            error = self.failure_of(self.enqueue("secret"))
+            self.assertIn("no", str(error))
+            self.assertNotIn("secret", repr(error))
             self.assertEqual(effects, ["hold", "release"])
+
+        self.run_with(handler, script)
+
+    def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
+        effects = []
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def use():
+                try:
+                    await step.sleep("z", "1h")
+                finally:
+                    await step.cleanup.run("release", lambda: effects.append("release"))
+
+            async def fail():
+                await step.run("hold", lambda: None)
+                await asyncio.to_thread(self.client.tasks.cancel, context.task.id)
+                raise ConnectionError
+
+            await asyncio.gather(use(), fail())
+
+        def script():
+            self.assertEqual(
+                (self.failure_of(self.enqueue()).state, effects), ("canceled", ["release"])
+            )
 
         self.run_with(handler, script)
 

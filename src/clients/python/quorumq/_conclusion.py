@@ -34,6 +34,7 @@ async def conclude(
 ) -> Settlement:
     """Raises TaskSuspended or TaskAborted if the task is given up instead."""
     execution, log = calls.execution, calls.execution.log
+    was_ending, had_seen_ending = log.ending is not None, execution.has_seen_ending
     outcome = await _drain(calls, given)
     if log.ending is None and isinstance(outcome, BaseException):
         settlement = await _report(calls, outcome)
@@ -44,8 +45,12 @@ async def conclude(
         await calls.on_loop(execution.confirm_children)
     if isinstance(outcome, Settlement) and (log.ending is None or _is_undisturbed(execution)):
         return outcome
-    if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome):
+    if not was_ending:
+        # The other branches have not learned of the ending yet.
+        outcome = await _drain(calls, outcome)
+    if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome, had_seen_ending):
         return await _report(calls, outcome)
+    execution.is_cleanup_over = True
     hook = hook_of(_error_of_ending(execution, log.ending or {}))
     if hook is None:
         return _CLEANED_UP
@@ -107,11 +112,11 @@ def _is_undisturbed(execution: StepExecution) -> bool:
     return not execution.was_refused and not may_have_stopped
 
 
-def _has_unwound(execution: StepExecution, error: BaseException) -> bool:
+def _has_unwound(execution: StepExecution, error: BaseException, had_seen_ending: bool) -> bool:
     """Whether the handler has run its cleanup. Otherwise that has failed, or its replay has."""
     if (origin := origin_of(error)) is not None:
         return not origin.is_cleanup
-    return execution.has_seen_ending or execution.log.is_replayed or isinstance(error, FailTask)
+    return had_seen_ending or execution.log.is_replayed or isinstance(error, FailTask)
 
 
 def _error_of_ending(execution: StepExecution, ending: Json) -> TaskFailedError:

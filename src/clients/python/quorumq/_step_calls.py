@@ -293,6 +293,15 @@ class StepCalls:
     @asynccontextmanager
     async def _arguments(self, method: str) -> AsyncIterator[None]:
         """Invalid arguments fail the task, since every attempt would pass them again."""
+        if self.is_cleanup and self.execution.begins_no_cleanup:
+            task = self.execution.link.task
+            logger.error(
+                "step.cleanup.%s does not run for the task %s in %s, because its handler has "
+                "already ended; move the work that precedes it into step.cleanup.run",
+                method,
+                task.id,
+                task.queue,
+            )
         try:
             yield
         except (TypeError, ValueError) as error:

@@ -149,6 +149,8 @@ class StepExecution:
         self.has_seen_ending = False
         self.was_refused = False
         """Whether a step has raised the reason for the ending."""
+        self.is_cleanup_over = False
+        """Whether no execution will run a further compensation of the handler."""
         self.last_delivered: str | None = None
         self.closed_with: Callable[[], BaseException] | None = None
         """Creates what every call raises once the execution is over."""
@@ -332,7 +334,11 @@ class StepExecution:
         def has_cleaned_up() -> bool:
             if any(call.is_awaited or call.is_busy for call in self._calls):
                 return False
-            return self._are_idle() or is_overdue()
+            if self._has_late_steps() and self._waits_for_call_before(math.inf):
+                return False
+            if self._are_idle():
+                return not self._holds_for(self._compensation_seconds)
+            return is_overdue() and not self._holds_for(_DRAIN_SECONDS)
 
         def is_drained() -> bool:
             if has_raised:
@@ -341,6 +347,7 @@ class StepExecution:
 
         if self.log.ending is not None:
             # `gather` raises the error of its first branch while the others still clean up.
+            self._phase = "open"
             self._unconfirmed = [name for name in self._unconfirmed if name != cause]
             await self.until(has_cleaned_up)
         self._phase = "ended" if has_raised else "finishing"
@@ -356,7 +363,7 @@ class StepExecution:
 
         def inspect() -> bool:
             is_left = bool(self._calls) or self.branches.quiet_seconds > 0
-            answers.append(is_left or not self._are_idle())
+            answers.append(is_left or self._has_late_steps() or not self._are_idle())
             return True
 
         await self.until(inspect)
@@ -380,7 +387,18 @@ class StepExecution:
             lambda: (compensates() and not self._attempts) or self._are_branches_quiet()
         )
         await self.until(lambda: self._changes == 0)
-        return compensates()
+        self.is_cleanup_over = not compensates()
+        return not self.is_cleanup_over
+
+    @property
+    def _compensation_seconds(self) -> float:
+        """How long idle branches get to call a compensation. A thread may only seem idle."""
+        return _WORK_SECONDS if self.branches.quiet_seconds > 0 else 0
+
+    @property
+    def begins_no_cleanup(self) -> bool:
+        """Whether a compensation that is called now will never run."""
+        return self.is_cleanup_over and self._phase in ("probing", "ended")
 
     @property
     def departure_error(self) -> BaseException | None:
@@ -405,8 +423,8 @@ class StepExecution:
             return False
         if self._has_late_steps() and self._waits_for_call_before(math.inf):
             return False
-        seconds = self.branches.quiet_seconds if self._are_idle() else _WORK_SECONDS
-        return not self._holds_for(seconds)
+        quiet = self._compensation_seconds if self.is_probed else self.branches.quiet_seconds
+        return not self._holds_for(quiet if self._are_idle() else _WORK_SECONDS)
 
     def _has_open_calls(self) -> bool:
         return any(call.is_busy or self._is_wanted(call) for call in self._calls)

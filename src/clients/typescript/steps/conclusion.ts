@@ -45,6 +45,7 @@ export async function conclude(
     const cause = outcome.hasThrown ? originOf(outcome.value)?.name : undefined;
     if (!ending.unwound) await execution.unwindBranches(cause);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
+    execution.isCleanupOver = true;
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
     if (outcome.hasThrown) return await reported(execution, outcome);

@@ -101,6 +101,8 @@ export class StepExecution implements StepListener {
   phase: "open" | "finishing" | "probing" | "closed" = "open";
   /** Whether it can never continue. */
   isDisposed = false;
+  /** Whether no execution will run a further compensation of the handler. */
+  isCleanupOver = false;
   private readonly calls = new Set<Call>();
   private readonly work: Work[] = [];
   /** The rounds that are in progress, by the names of their loops. */
@@ -146,6 +148,8 @@ export class StepExecution implements StepListener {
   private isCollecting = false;
   /** Whether only the handler's other branches are left after an ending. */
   private isUnwinding = false;
+  /** Whether an outcome has been delivered while another branch was known. */
+  private isParallel = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
@@ -332,7 +336,8 @@ export class StepExecution implements StepListener {
     await this.untilQuiet(isOpen, () => compensates() && !this.some(isRunning));
     // A request that is under way must precede the report.
     await this.until(() => !this.hasOpenCalls(false));
-    return compensates();
+    this.isCleanupOver = !compensates();
+    return !this.isCleanupOver;
   }
 
   private probeReason(): QuorumQError {
@@ -357,9 +362,10 @@ export class StepExecution implements StepListener {
 
   /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
   private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
+    const mayCompensate = () => this.isParallel && this.phase !== "finishing";
     const mayCall = () =>
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
-      this.holdsFor(constants.clientStepGraceMs);
+      this.holdsFor(mayCompensate() ? constants.clientStepLeadMs : constants.clientStepGraceMs);
     return this.until(() => isDecided() || !(this.some(isOpen) || mayCall()));
   }
 
@@ -843,6 +849,7 @@ export class StepExecution implements StepListener {
   private deliver(call: Call): void {
     const step = call.step as StoredStep;
     this.calls.delete(call);
+    this.isParallel ||= this.calls.size > 0 || this.isUnwinding || this.phase === "probing";
     if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
     this.receivedOrder = Math.max(this.receivedOrder, call.order);

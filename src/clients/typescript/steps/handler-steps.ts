@@ -6,7 +6,7 @@ import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
 import { parseDuration } from "../../../common/base/task/duration.ts";
 import { checkOptions, namesOf, secondsOfDuration } from "../check-options.ts";
 import { FailTask, invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
-import { base64Bytes } from "../host.ts";
+import { base64Bytes, emitWarning } from "../host.ts";
 import { formatTimeInput, withValue } from "../http/encode.ts";
 import type { TimeInput } from "../http/types/common.ts";
 import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
@@ -34,6 +34,7 @@ import {
   fieldsOf,
   neverSettles,
   prepareKey,
+  type StepLink,
   type StoredStep,
 } from "./link.ts";
 import { type AttemptRules, stepValueJson } from "./outcome-fields.ts";
@@ -179,6 +180,9 @@ export class HandlerSteps implements StepCalls {
     const execution = this.#source.execution();
     const scope = this.#scope;
     const promise = new StepPromise(execution.changed);
+    const isClosed = execution.phase === "closed" || execution.phase === "probing";
+    if (scope.isCleanup && execution.isCleanupOver && isClosed)
+      warnOfLateCleanup(execution.link, method);
     if (execution.isDisposed || execution.isDropped(scope.rounds)) {
       execution.strand(promise);
       return promise as Promise<unknown> as Promise<never>;
@@ -203,6 +207,13 @@ export class HandlerSteps implements StepCalls {
     StepPromise.follow(promise, outcome, errorOf);
     return promise as Promise<unknown> as Promise<never>;
   }
+}
+
+/** Warns for every task, because each one needs a person to compensate it. */
+function warnOfLateCleanup({ taskId, queue }: StepLink, method: string): void {
+  const subject = `step.cleanup.${method} does not run for the task ${taskId} in ${queue}`;
+  const advice = "move the work that precedes it into step.cleanup.run";
+  emitWarning(`${subject}, because its handler has already ended; ${advice}`);
 }
 
 /** The errors that the functions of steps and the bodies of loops have thrown. */

@@ -216,7 +216,10 @@ export const clientConstants = {
   clientStepPollMsMin: 20,
   /** The longest interval of the check for a cancel, whose notice a worker may miss. */
   clientStepCancelPollMs: 5_000,
-  /** The least time for which a replay waits for a step that was first called after other work. */
+  /**
+   * The least time for which a replay waits for a step that was first called after other work, and the time
+   * in which a branch must call its compensation once the handler has ended.
+   */
   clientStepLeadMs: 1_000,
   /** Added to the time for which an execution waits, after the last one was suspended too early. */
   clientStepGraceMs: 100,

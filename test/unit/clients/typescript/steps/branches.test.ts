@@ -1,6 +1,8 @@
 /** The branches that a handler leaves behind when it fails or returns. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { describe, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import {
   defineTask,
   FailTask,
@@ -8,6 +10,7 @@ import {
   PostponeTask,
   type StepCalls,
 } from "../../../../../src/clients/typescript/index.ts";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { runHandler } from "../../../../../src/testing/index.ts";
 import { gate, realWork, startTask } from "./harness.ts";
 
@@ -87,6 +90,48 @@ describe("a handler that fails for good", () => {
     await advance("1m");
     assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "release", "undo"]);
   });
+});
+
+describe("a branch that works outside steps before its compensation", () => {
+  const handlerOf =
+    (effects: string[], work: () => Promise<unknown>) =>
+    ({ step }: HandlerContext) =>
+      Promise.all([
+        step.waitFor("paid").catch(async () => {
+          await work();
+          await step.cleanup.run("refund", () => effects.push("refund"));
+        }),
+        step.sleep("a", "1h").then(() => step.run("bad", decline)),
+      ]);
+
+  for (const state of ["canceled", "failed"]) {
+    const end = async ({ advance, drain, handle }: Awaited<ReturnType<typeof startTask>>) => {
+      await drain();
+      if (state === "canceled") await handle.cancel();
+      await advance("2h");
+      assert.equal((await handle.get()).state, state);
+    };
+
+    test(`is awaited if the task is ${state}`, async (t) => {
+      const effects: string[] = [];
+      const query = () => setTimeout(2 * constants.clientStepGraceMs);
+      await end(await startTask(t, handlerOf(effects, query)));
+      assert.deepEqual(effects, ["refund"]);
+    });
+
+    test(`is reported if the task is already ${state}`, async (t) => {
+      const { open, opened } = gate();
+      const handler = handlerOf([], () => opened);
+      const task = await startTask(t, handler);
+      await end(task);
+      const warned = once(process, "warning");
+      open();
+      assert.match(
+        String(await warned),
+        RegExp(`step.cleanup.run does not run .*${task.handle.id}`),
+      );
+    });
+  }
 });
 
 describe("a handler that returns", () => {
