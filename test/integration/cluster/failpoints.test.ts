@@ -65,13 +65,15 @@ async function atVote(testCluster: Cluster, point: Failpoint): Promise<void> {
   const [victim, next] = await testCluster.followers();
   assert.ok(victim && next);
   build.arm(victim, point);
-  const transfer = fetch(`${next.url}/v1/admin/leader/transfer`, {
+  // A node votes only once. It has handled the signal by the time that it answers a later request.
+  await victim.groups();
+  const transfer = await fetch(`${next.url}/v1/admin/leader/transfer`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ to: next.id }),
   });
+  assert.ok(transfer.ok, await transfer.text());
   await untilCrashed(victim, point);
-  await transfer;
   await victim.start();
 }
 
