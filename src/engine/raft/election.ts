@@ -121,6 +121,10 @@ export function handleVoteRequest(core: RaftCore, message: VoteRequest): void {
     core.electionElapsed = 0;
     core.vote = from;
   }
+  // Two pre-candidates that grant each other's request would split the vote, and a group that has lost
+  // one of three voters would need another timeout. The lower id therefore withdraws.
+  if (isGranted && isPreVote && core.role === "pre-candidate" && from > core.id)
+    core.becomeFollower(core.term, NO_ONE);
 }
 
 /**

@@ -135,6 +135,15 @@ test("5.2, thesis 3.4: a split vote ends in a new election with a higher term", 
   assert.equal(lab.node(2).role, "follower");
 });
 
+test("two of three voters whose pre-votes cross elect a leader in the first term", () => {
+  const lab = new Lab(3, { preVote: true });
+  lab.isolate(3);
+  lab.node(1).campaign();
+  lab.node(2).campaign();
+  lab.settle();
+  assert.deepEqual([lab.node(2).role, lab.node(2).term], ["leader", 1]);
+});
+
 test("5.2, thesis 3.4: a leader sends heartbeats at every interval", () => {
   const lab = new Lab(3, { heartbeatTicks: 2 });
   lab.elect(1);
