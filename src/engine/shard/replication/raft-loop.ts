@@ -140,17 +140,21 @@ export class RaftLoop {
     this.pump();
   }
 
-  private campaignSoon(triesLeft: number): void {
+  /**
+   * A pre-vote is repeated, because the others may not have noticed the exit yet. An election is not:
+   * with slow disks or links, the next campaign would end it before its votes have arrived.
+   */
+  private campaignSoon(triesLeft: number, term = this.deps.raft.term): void {
     const { raft, timers, random } = this.deps;
     const delay =
       (earlyCampaigns === triesLeft ? 0 : campaignJitterMs) + random.unit() * campaignJitterMs;
     this.campaignTimer?.cancel();
     this.campaignTimer = timers.after(delay, () => {
       this.campaignTimer = null;
-      if (this.state === "stopped" || raft.leaderId !== 0 || raft.role === "leader") return;
+      if (this.state === "stopped" || raft.leaderId !== 0 || raft.term !== term) return;
       raft.campaign();
       this.pump();
-      if (triesLeft > 1) this.campaignSoon(triesLeft - 1);
+      if (triesLeft > 1) this.campaignSoon(triesLeft - 1, term);
     });
   }
 

@@ -40,6 +40,17 @@ describe("a group of replicas", () => {
     );
   });
 
+  it("lets the first election after a leader's exit finish on slow disks", async () => {
+    const lab = await Lab.bootstrap(3);
+    const old = lab.leader() as LabNode;
+    await lab.until("the groups are idle", () => lab.time.nowUs > 2_000_000);
+    const { term } = old.shard.consensus.raft;
+    for (const node of lab.nodes) node.diskUs = 60_000;
+    old.crash();
+    await lab.until("another leader", () => lab.leader() !== undefined);
+    equal(lab.leader()?.shard.consensus.raft.term, term + 1);
+  });
+
   it("continues without its leader, with the whole backlog, well within a second", async () => {
     const lab = await Lab.bootstrap(3);
     const old = lab.leader() as LabNode;

@@ -65,6 +65,8 @@ export class LabNode {
   link: PeerLink | null = null;
   shards: LiveShard[] = [];
   replacements = 0;
+  /** The duration of each operation on its disk. */
+  diskUs = 300;
   private readonly lab: Lab;
   private readonly random: Stream;
 
@@ -77,7 +79,7 @@ export class LabNode {
     this.random = new Stream(number, "lab");
     this.disk = new VirtualDisk({
       unit: () => this.random.unit(),
-      schedule: (callback) => this.life.schedule(300, callback),
+      schedule: (callback) => this.life.schedule(this.diskUs, callback),
     });
   }
 
