@@ -74,7 +74,8 @@ export class InProcessServer {
       tasks = [],
       concurrency = 10,
       maxChainLength = 1000,
-      idleSeconds = 1,
+      // Longer than the real time for which an execution waits for the branches of its handler.
+      idleSeconds = 2,
       logger,
       middleware,
       codec,

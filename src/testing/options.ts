@@ -50,7 +50,7 @@ export interface TestServerOptions {
   readonly maxChainLength?: number | undefined;
   /**
    * The real time after which `advance` lets a running handler reach its time limit, and after which
-   * a wait for a result that cannot come fails. Defaults to 1 s.
+   * a wait for a result that cannot come fails. Defaults to 2 s.
    */
   readonly idleSeconds?: Duration | undefined;
 }

@@ -525,7 +525,7 @@ class StepTest(StepCase):
 class LateCompensationTest(StepCase):
     """A thread of a shared pool works before its compensation, and the handler does not wait."""
 
-    def cancel_with(self, work):
+    def cancel_with(self, work, **options):
         effects, pool = [], ThreadPoolExecutor()
         self.addCleanup(pool.shutdown)
 
@@ -540,15 +540,18 @@ class LateCompensationTest(StepCase):
             pool.submit(branch)
             context.step.sleep("day", "1d")
 
-        with self.client.create_worker(queues=[self.queue], handler=handler):
-            handle = self.enqueue()
+        definition = task(self.queue, on_cancel=lambda *_: effects.append("hook"))(handler)
+        with self.client.create_worker(tasks=[definition]):
+            handle = self.enqueue(**options)
             until(lambda: len(self.names(handle)) == 2)
             handle.cancel()
             self.assertEqual(self.failure_of(handle).state, "canceled")
         return handle, effects
 
     def test_it_is_awaited(self):
-        self.assertEqual(self.cancel_with(lambda: threading.Event().wait(0.2))[1], ["refund"])
+        with self.assertNoLogs("quorumq.worker", "WARNING"):
+            _, effects = self.cancel_with(lambda: threading.Event().wait(0.2), time_limit_seconds=1)
+        self.assertEqual(effects, ["refund", "hook"])
 
     def test_it_is_reported_if_the_task_has_finished(self):
         finished = threading.Event()

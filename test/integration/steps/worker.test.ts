@@ -66,6 +66,27 @@ for (const transport of ["grpc", "http"] as const) {
   });
 }
 
+test("the wait for a handler's branches does not count against its time limit", slow, async (t) => {
+  let hooks = 0;
+  const job = defineTask({
+    name: "branches",
+    options: { timeLimitSeconds: 1 },
+    handler: (_: object, { step }) => Promise.all([step.waitFor("a"), step.waitFor("b")]),
+    onCancel: () => void hooks++,
+  });
+  const worker = client.createWorker({ tasks: [job] });
+  t.after(() => worker.stop());
+  let timeouts = 0;
+  worker.on("timedOut", () => void timeouts++);
+  const suspended = new Promise((resolve) => worker.on("suspended", resolve));
+  await worker.start();
+  const handle = await client.tasks.enqueue(job, {});
+  await suspended;
+  await handle.cancel();
+  await assert.rejects(handle.result(), { state: "canceled" });
+  assert.deepEqual({ hooks, timeouts }, { hooks: 1, timeouts: 0 });
+});
+
 test("a running and a prefetched task clean up under the lease that they have", slow, async (t) => {
   const undone: string[] = [];
   let hasRun = false;

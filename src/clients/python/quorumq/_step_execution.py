@@ -848,6 +848,8 @@ class StepExecution:
         left = self._delivered_at + seconds - time.monotonic()
         if left > 0:
             self._wake_in(min(left, _INSPECTION_SECONDS))
+            if self.is_probed or self.log.ending is not None:
+                self._limit_time(left)
         return left > 0
 
     # Giving up the task.
@@ -1017,12 +1019,15 @@ class StepExecution:
             fields = {"names": [call.name], "name": call.name}
             self._depart(Settlement("suspend", fields))
 
-    def _limit_time(self) -> None:
-        """The handler's limit applies between steps, and ends a step that blocks the event loop."""
+    def _limit_time(self, wait: float = 0) -> None:
+        """The handler's limit applies between steps, and ends a step that blocks the event loop.
+
+        `wait` is the length in seconds of a wait of the execution itself, which does not count.
+        """
         if self.link.time_limit is not None and self._phase != "ended":
             ends_at = max((one.ends_at for one in self._attempts.values()), default=None)
-            grace = 2 * _OVERRUN_SECONDS
-            self.link.restart_time_limit(ends_at and ends_at - time.monotonic() + grace)
+            left = ends_at and ends_at - time.monotonic() + 2 * _OVERRUN_SECONDS
+            self.link.restart_time_limit(left or self.link.time_limit + wait)
 
     def _has_replayed_work(self) -> bool:
         """Whether the handler has reached the point at which the ending has interrupted it."""

@@ -362,7 +362,9 @@ export class StepExecution implements StepListener {
 
   /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
   private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
-    const mayCompensate = () => this.isParallel && this.phase !== "finishing";
+    // A branch without steps can end the handler through its signal.
+    const mayCompensate = () =>
+      (this.isParallel || this.link.usesSignal) && this.phase !== "finishing";
     const mayCall = () =>
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
       this.holdsFor(mayCompensate() ? constants.clientStepLeadMs : constants.clientStepGraceMs);
@@ -959,6 +961,7 @@ export class StepExecution implements StepListener {
     const leftMs = this.deliveredRealMs + ms - realClock.monotonicMs();
     this.holdTimer?.cancel();
     this.holdTimer = leftMs > 0 ? realTimers.after(Math.min(leftMs, 60_000), this.changed) : null;
+    if (leftMs > 0 && this.refusesWork) this.limitTime(leftMs);
     return leftMs > 0;
   }
 
@@ -1109,13 +1112,18 @@ export class StepExecution implements StepListener {
     this.stopTimers();
   }
 
-  /** The handler's own limit applies between steps, and is a backstop for a step that blocks its thread. */
-  private limitTime(): void {
+  /**
+   * The handler's own limit applies between steps, and is a backstop for a step that blocks its thread.
+   * @param waitMs - a wait of the execution itself, which does not count
+   */
+  private limitTime(waitMs = 0): void {
     const { link } = this;
     if (link.timeLimitSeconds === undefined || this.parked !== null || this.phase === "closed")
       return;
     const endsMs = Math.max(...this.work.map((work) => work.endsMs));
     const leftMs = endsMs - link.effects.clock.monotonicMs() + constants.clientAbortGraceMs;
-    link.restartTimeLimit(this.work.length === 0 ? undefined : leftMs / 1000);
+    link.restartTimeLimit(
+      this.work.length === 0 ? link.timeLimitSeconds + waitMs / 1000 : leftMs / 1000,
+    );
   }
 }

@@ -11,7 +11,7 @@ import {
   type StepCalls,
 } from "../../../../../src/clients/typescript/index.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
-import { runHandler } from "../../../../../src/testing/index.ts";
+import { createTestServer, runHandler } from "../../../../../src/testing/index.ts";
 import { gate, realWork, startTask } from "./harness.ts";
 
 const decline = () => Promise.reject(new FailTask("no"));
@@ -112,11 +112,24 @@ describe("a branch that works outside steps before its compensation", () => {
       assert.equal((await handle.get()).state, state);
     };
 
-    test(`is awaited if the task is ${state}`, async (t) => {
+    test(`is awaited if the task is ${state}, and reaches no time limit`, async (t) => {
       const effects: string[] = [];
       const query = () => setTimeout(2 * constants.clientStepGraceMs);
-      await end(await startTask(t, handlerOf(effects, query)));
-      assert.deepEqual(effects, ["refund"]);
+      const hook = () => void effects.push("hook");
+      const job = defineTask({
+        name: "job",
+        options: { timeLimitSeconds: 60 },
+        handler: (_: object, context) => handlerOf(effects, query)(context),
+        onCancel: hook,
+        onFailure: hook,
+      });
+      const server = await createTestServer({ tasks: [job] });
+      t.after(() => server.close());
+      const handle = await server.client.tasks.enqueue(job, {});
+      await server.drain();
+      if (state === "canceled") await handle.cancel();
+      await server.advance("2h");
+      assert.deepEqual([(await handle.get()).state, effects], [state, ["refund", "hook"]]);
     });
 
     test(`is reported if the task is already ${state}`, async (t) => {
@@ -132,6 +145,32 @@ describe("a branch that works outside steps before its compensation", () => {
       );
     });
   }
+
+  test("is awaited if a branch without steps ends the handler", async (t) => {
+    const effects: string[] = [];
+    const { open, opened } = gate();
+    const handler = ({ step, abortSignal }: HandlerContext) =>
+      Promise.all([
+        step
+          .run("hold", (call) => {
+            open();
+            return once(call.abortSignal, "abort").then(() => call.abortSignal.throwIfAborted());
+          })
+          .catch(async () => {
+            await setTimeout(3 * constants.clientStepGraceMs);
+            await step.cleanup.run("refund", () => effects.push("refund"));
+          }),
+        once(abortSignal, "abort")
+          .then(() => setTimeout(constants.clientStepGraceMs))
+          .then(() => abortSignal.throwIfAborted()),
+      ]);
+    const { drain, handle } = await startTask(t, handler);
+    const drained = drain();
+    await opened;
+    await handle.cancel();
+    await drained;
+    assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["refund"]]);
+  });
 });
 
 describe("a handler that returns", () => {
