@@ -12,6 +12,7 @@ import {
 } from "../../../src/clients/typescript/index.ts";
 import { httpClient } from "../../http-client.ts";
 import type { Cluster } from "./cluster.ts";
+import { coreClock } from "./core-clock.ts";
 import { Pacer } from "./pacer.ts";
 import { sendUntilServed } from "./requests.ts";
 
@@ -41,6 +42,8 @@ export class SdkLoad {
   readonly lost: string[] = [];
   /** Slowest create over gRPC or HTTP, ms. */
   slowestMs = 0;
+  /** The same, without the time for which the nodes have waited for a core. */
+  slowestNetMs = 0;
   readonly producer: Client;
   readonly worker: Worker;
   /** Can be replaced before `start`. */
@@ -49,12 +52,14 @@ export class SdkLoad {
   private readonly pacer = new Pacer();
   private readonly running: Promise<void>[] = [];
   private readonly pauseMs: number;
+  private readonly netMs: () => number;
   private isOver = false;
 
   constructor(cluster: Cluster, setup: LoadSetup = {}) {
     const { known = cluster.nodes.length, pauseMs = 0, leaseSeconds = 5 } = setup;
     this.pauseMs = pauseMs;
     this.cluster = cluster;
+    this.netMs = coreClock(cluster);
     const nodes = cluster.nodes.slice(0, known);
     const endpoints = nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
     this.producer = createClient({ grpc: endpoints });
@@ -113,9 +118,10 @@ export class SdkLoad {
   }
 
   private async timed(what: string, call: () => Promise<void>): Promise<void> {
-    const sinceMs = performance.now();
+    const [sinceMs, sinceNetMs] = [performance.now(), this.netMs()];
     await this.recordFailure(what, call);
     this.slowestMs = Math.max(this.slowestMs, performance.now() - sinceMs);
+    this.slowestNetMs = Math.max(this.slowestNetMs, this.netMs() - sinceNetMs);
   }
 
   private async recordFailure(what: string, call: () => Promise<void>): Promise<void> {

@@ -25,12 +25,13 @@ test("3 → 6 → 4 nodes with a kill during a move lose nothing, and no write w
   const load = new SdkLoad(cluster, { known: 3, pauseMs: 20 });
   await load.start();
   await load.progress();
-  load.slowestMs = 0;
+  load.slowestMs = load.slowestNetMs = 0;
   const slowest: number[] = [];
   const endPhase = (name: string) => {
-    t.diagnostic(`${name}: the slowest write took ${Math.round(load.slowestMs)} ms`);
-    slowest.push(load.slowestMs);
-    load.slowestMs = 0;
+    const [ms, netMs] = [load.slowestMs, load.slowestNetMs].map(Math.round);
+    t.diagnostic(`${name}: the slowest write took ${ms} ms, or ${netMs} ms without waits for a core`);
+    slowest.push(load.slowestNetMs);
+    load.slowestMs = load.slowestNetMs = 0;
   };
 
   await addNodes(cluster, ["n4", "n5", "n6"], env);
