@@ -101,6 +101,18 @@ test("a branch compensates that has not called a step when another fails", async
   await assertAgrees(await runTrial({ ...calm, programs: [{ body: all }] }));
 });
 
+test("a cancel does not reach a branch whose round is being checkpointed", async () => {
+  const undo: Node = { kind: "run", id: 4, cleanup: true };
+  const loser: Node = { kind: "try", body: { kind: "sleep", id: 3, ms: 45_000 }, finally: undo };
+  const race: Node = { kind: "race", id: 2, nodes: [loser, { kind: "run", id: 5 }] };
+  const programs = [{ body: { kind: "loop", id: 1, times: 1, body: race } as const }];
+  const faults = [
+    { kind: "cancel", at: 5, ms: 10_020 },
+    { kind: "partition", at: 6 },
+  ] as const;
+  await assertAgrees(await runTrial({ ...calm, parks: false, faults, programs }));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

@@ -620,7 +620,14 @@ class StepExecution:
     async def _advance_calls(self) -> None:
         if self.is_probed:
             self._feign_refusals()
-        outcomes = (call for call in self._calls if call.has_outcome and self._is_wanted(call))
+        # In a round that is being dropped, a branch could not finish what it began on an outcome.
+        dropped = tuple(
+            round_prefix(one.name, one.rounds - 1)
+            for one in self._calls
+            if one.is_busy and one.rounds
+        )
+        staying = (call for call in self._calls if not call.name.startswith(dropped))
+        outcomes = (call for call in staying if call.has_outcome and self._is_wanted(call))
         first = min(outcomes, key=lambda call: call.order, default=None)
         if self._phase == "ended":
             first = None

@@ -925,9 +925,19 @@ export class StepExecution implements StepListener {
   private nextOutcome(): Call | undefined {
     let first: Call | undefined;
     for (const call of this.calls) {
-      if ((!first || call.order < first.order) && this.isDeliverable(call)) first = call;
+      const isEarlier = !first || call.order < first.order;
+      if (isEarlier && this.isDeliverable(call) && !this.isInEndingRound(call)) first = call;
     }
     return first;
+  }
+
+  /** Whether a checkpoint is about to drop a call. Its branch could not finish what it began on the outcome. */
+  private isInEndingRound({ spec: { name } }: Call): boolean {
+    if (this.rounds.size === 0) return false;
+    return this.some(
+      ({ isBusy, spec }) =>
+        isBusy && !!spec.rounds && name.startsWith(roundPrefix(spec.name, spec.rounds - 1)),
+    );
   }
 
   /** Consumes a wait's signal, or discards it if it is invalid. Another wait may have been first. */
