@@ -57,22 +57,32 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
     retry.provisional.some((name) => name === step || name.startsWith(`${step}/`));
   const isUndone = (event: TaskEvent) =>
     event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened);
-  const from = events.findIndex((event) => isUndone(event) || event.kind === "cancel");
+  const before = events.slice(0, at);
+  const first = before.findIndex((event) => isUndone(event) || event.kind === "cancel");
+  // No execution sees the steps of a finished round again, so all that precedes them stands.
+  const isCheckpointed = (step: string) => step.includes("/") && !retry.steps.includes(step);
+  const sealed = before.findLastIndex(
+    (one) => one.kind === "saw" && one.steps.some(isCheckpointed),
+  );
+  const from = first < 0 ? at : Math.max(first, sealed);
   const isSeenAgain = ({ name, outcome }: Saw) =>
     events
       .slice(at)
       .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
   const isRun = ({ name }: Saw) =>
     events.some((one) => one.kind === "attempt" && one.name === name);
-  const stands = (event: TaskEvent, i: number) => {
-    if (isUndone(event)) return false;
-    // Without that failure or cancel, the outcomes that have followed it may come in other places, and a wait
-    // that the handler has left behind may not end at all.
-    if (event.kind === "saw" && from >= 0 && i > from && (isSeenAgain(event) || !isRun(event)))
-      return false;
-    return event.kind !== "cancel" && (retry.steps.length > 0 || event.kind === "signal");
-  };
-  return events.filter((event, i) => i >= at || stands(event, i));
+  const stands = (event: TaskEvent) =>
+    !isUndone(event) &&
+    event.kind !== "cancel" &&
+    (retry.steps.length > 0 || event.kind === "signal");
+  // Without that failure or cancel, the outcomes that have followed it may come in other places, and a wait
+  // that the handler has left behind may not end at all.
+  const moved = before.slice(from + 1).filter((event) => event.kind === "saw");
+  return [
+    ...before.filter((event) => stands(event) && !moved.some((one) => one === event)),
+    ...events.slice(at),
+    ...moved.filter((event) => stands(event) && isRun(event) && !isSeenAgain(event)),
+  ];
 }
 
 class TaskCheck {

@@ -10,7 +10,7 @@ import { realClock, realTimers } from "../../src/clients/typescript/system.ts";
 import type { Timers } from "../../src/common/base/effects.ts";
 import { Stream } from "../sim/random.ts";
 import type { Fault, Trial } from "./generator.ts";
-import { Difference, type History, type TaskEvent } from "./history.ts";
+import { Difference, type History, type Saw, type TaskEvent } from "./history.ts";
 import { Interpreter, type Steps, type World } from "./interpreter.ts";
 import { VirtualNode } from "./node.ts";
 import { Operator } from "./operator.ts";
@@ -131,7 +131,11 @@ export class DurableRun {
   /** Runs until all tasks have finished, and the signals and cancels that were under way have arrived. */
   private async runUntilQuiet() {
     const { node } = this;
-    const isProgress = ({ kind }: TaskEvent) => kind === "attempt";
+    const isSame = (a: TaskEvent, b: Saw) =>
+      a.kind === "saw" && a.task === b.task && a.name === b.name;
+    const isProgress = (event: TaskEvent, i: number) =>
+      event.kind === "attempt" ||
+      (event.kind === "saw" && this.events.findIndex((one) => isSame(one, event)) === i);
     const startMs = this.now;
     do await node.advance(3000);
     while (
