@@ -722,6 +722,26 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 1.5)
+    def test_the_wait_for_a_busy_branch_does_not_count_against_the_time_limit(self):
+        effects, branches = [], []
+
+        async def handler(payload, context):
+            branches.append(asyncio.create_task(asyncio.sleep(DEADLINE)))
+            await context.step.wait_for("go")
+
+        async def on_cancel(payload, context):
+            effects.append("hook")
+
+        def script():
+            handle = self.enqueue(time_limit_seconds=1)
+            self.suspended(handle)
+            with self.assertNoLogs("quorumq.worker", "WARNING"):
+                handle.cancel()
+                self.assertEqual((self.failure_of(handle).state, effects), ("canceled", ["hook"]))
+
+        self.run_with(handler, script, on_cancel=on_cancel)
+
     def test_a_failure_without_a_compensation_keeps_the_children(self):
         async def handler(payload, context):
             child = context.step.invoke(new_queue(), 1, name="child")

@@ -338,6 +338,7 @@ class StepExecution:
                 return False
             if self._are_idle():
                 return not self._holds_for(self._compensation_seconds)
+            self._limit_time(max(0, deadline - time.monotonic()))
             return is_overdue() and not self._holds_for(_DRAIN_SECONDS)
 
         def is_drained() -> bool:

@@ -42,8 +42,8 @@ export async function conclude(
     if (ending === null || execution.phase === "probing") return outcome;
     if (isUndisturbed(execution, outcome)) return outcome;
     const { hasSeenEnding } = execution;
-    const cause = outcome.hasThrown ? originOf(outcome.value)?.name : undefined;
-    if (!ending.unwound) await execution.unwindBranches(cause);
+    const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
+    if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
     execution.isCleanupOver = true;
     await execution.until(() => !execution.hasOpenCalls(true));

@@ -148,7 +148,7 @@ export class StepExecution implements StepListener {
   private isCollecting = false;
   /** Whether only the handler's other branches are left after an ending. */
   private isUnwinding = false;
-  /** Whether an outcome has been delivered while another branch was known. */
+  /** Whether a branch may still work on an outcome when another has ended the handler. */
   private isParallel = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
@@ -349,9 +349,12 @@ export class StepExecution implements StepListener {
    * The first branch that learns of an ending may end the handler, as in `Promise.all`. Resolves when the
    * others have learned of it too, and have run their compensation.
    * @param cause - the step with whose error the handler has ended. They do not act on it.
+   * @param isForeign - whether it has ended with an error of no step
    */
-  async unwindBranches(cause: string | undefined): Promise<void> {
+  async unwindBranches(cause: string | undefined, isForeign: boolean): Promise<void> {
     if (!this.mayHaveBranches) return;
+    // A branch without steps can end the handler with its own error, or through the abort signal.
+    this.isParallel ||= isForeign || this.link.usesSignal;
     this.unconfirmed = this.unconfirmed.filter((name) => name !== cause);
     this.phase = "open";
     this.isUnwinding = true;
@@ -362,9 +365,7 @@ export class StepExecution implements StepListener {
 
   /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
   private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
-    // A branch without steps can end the handler through its signal.
-    const mayCompensate = () =>
-      (this.isParallel || this.link.usesSignal) && this.phase !== "finishing";
+    const mayCompensate = () => this.isParallel && this.phase !== "finishing";
     const mayCall = () =>
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
       this.holdsFor(mayCompensate() ? constants.clientStepLeadMs : constants.clientStepGraceMs);
@@ -923,21 +924,16 @@ export class StepExecution implements StepListener {
   }
 
   private nextOutcome(): Call | undefined {
+    // In a round that is being dropped, a branch could not finish what it began on an outcome.
+    const dropped: string[] = [];
+    for (const { isBusy, spec } of this.calls)
+      if (isBusy && spec.rounds) dropped.push(roundPrefix(spec.name, spec.rounds - 1));
     let first: Call | undefined;
     for (const call of this.calls) {
-      const isEarlier = !first || call.order < first.order;
-      if (isEarlier && this.isDeliverable(call) && !this.isInEndingRound(call)) first = call;
+      if ((first && call.order >= first.order) || !this.isDeliverable(call)) continue;
+      if (!dropped.some((prefix) => call.spec.name.startsWith(prefix))) first = call;
     }
     return first;
-  }
-
-  /** Whether a checkpoint is about to drop a call. Its branch could not finish what it began on the outcome. */
-  private isInEndingRound({ spec: { name } }: Call): boolean {
-    if (this.rounds.size === 0) return false;
-    return this.some(
-      ({ isBusy, spec }) =>
-        isBusy && !!spec.rounds && name.startsWith(roundPrefix(spec.name, spec.rounds - 1)),
-    );
   }
 
   /** Consumes a wait's signal, or discards it if it is invalid. Another wait may have been first. */

@@ -146,31 +146,30 @@ describe("a branch that works outside steps before its compensation", () => {
     });
   }
 
-  test("is awaited if a branch without steps ends the handler", async (t) => {
-    const effects: string[] = [];
-    const { open, opened } = gate();
-    const handler = ({ step, abortSignal }: HandlerContext) =>
-      Promise.all([
-        step
-          .run("hold", (call) => {
-            open();
-            return once(call.abortSignal, "abort").then(() => call.abortSignal.throwIfAborted());
-          })
-          .catch(async () => {
+  const endings: Record<string, (context: HandlerContext) => unknown> = {
+    "the abort signal": ({ abortSignal }) => abortSignal.throwIfAborted(),
+    "its own error": () => Promise.reject(new Error("connection reset")),
+  };
+  for (const [name, end] of Object.entries(endings)) {
+    test(`is awaited if a branch without steps ends the handler with ${name}`, async (t) => {
+      const effects: string[] = [];
+      const refused = gate();
+      const handler = (context: HandlerContext) =>
+        Promise.all([
+          context.step.waitFor("paid").catch(async () => {
+            refused.open();
             await setTimeout(3 * constants.clientStepGraceMs);
-            await step.cleanup.run("refund", () => effects.push("refund"));
+            await context.step.cleanup.run("refund", () => effects.push("refund"));
           }),
-        once(abortSignal, "abort")
-          .then(() => setTimeout(constants.clientStepGraceMs))
-          .then(() => abortSignal.throwIfAborted()),
-      ]);
-    const { drain, handle } = await startTask(t, handler);
-    const drained = drain();
-    await opened;
-    await handle.cancel();
-    await drained;
-    assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["refund"]]);
-  });
+          refused.opened.then(() => end(context)),
+        ]);
+      const { drain, handle } = await startTask(t, handler);
+      await drain();
+      await handle.cancel();
+      await drain();
+      assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["refund"]]);
+    });
+  }
 });
 
 describe("a handler that returns", () => {
