@@ -16,11 +16,25 @@ export const keys: Feature = (model) => {
   const lineOf = ({ shard, queue, priority, fields }: Task) =>
     `${shard} ${queue} ${priority} ${fields.fairnessKey}`;
 
+  /** A key that has nothing to deliver leaves the round, and returns at its end. */
+  function leaveRound(task: Task): void {
+    const { queue, fields } = task;
+    const isNext = (one: Task) => one.state === "ready" && lineOf(one) === lineOf(task);
+    const isOrdered = model.settings(queue).ordered && fields.fairnessKey !== undefined;
+    if (!isOrdered && model.tasks.some(isNext)) return;
+    const round = `${task.shard} ${queue} ${task.priority} `;
+    for (const [line, streak] of streaks)
+      if (line.startsWith(round)) streak.delete(fields.fairnessKey);
+  }
+
   return {
     holds: (task) => (weightOf(task) === 0 ? mustWait("its key has the weight 0") : undefined),
 
     /** tasks.md, "Ordering": the tasks of a key are stored in its home shard. */
-    moved({ name, queue, origin, shard, fields: { fairnessKey: key } }, _from, cause) {
+    moved(task, from, cause) {
+      const { name, queue, origin, shard } = task;
+      const { fairnessKey: key } = task.fields;
+      if (from === "ready" && cause !== "hold") leaveRound(task);
       if (cause !== "create" || origin !== "client" || key === undefined) return;
       if (model.settings(queue).singleShard) return;
       if ((homeShards.get(key) ?? shard) !== shard)
