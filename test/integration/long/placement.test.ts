@@ -29,8 +29,12 @@ test("3 → 6 → 4 nodes with a kill during a move lose nothing, and no write w
   const slowest: number[] = [];
   const endPhase = (name: string) => {
     const [ms, netMs] = [load.slowestMs, load.slowestNetMs].map(Math.round);
-    t.diagnostic(`${name}: the slowest write took ${ms} ms, or ${netMs} ms without waits for a core`);
+    t.diagnostic(
+      `${name}: the slowest write took ${ms} ms, or ${netMs} ms without waits for a core`,
+    );
     slowest.push(load.slowestNetMs);
+    // A busy machine also shortens the waits for timers in the net time.
+    assert.ok(load.slowestMs < 5_000, `${name}: ${ms} ms`);
     load.slowestMs = load.slowestNetMs = 0;
   };
 
