@@ -113,6 +113,17 @@ test("a cancel does not reach a branch whose round is being checkpointed", async
   await assertAgrees(await runTrial({ ...calm, parks: false, faults, programs }));
 });
 
+test("a loop that ends after a cancel does not poll while another branch waits", async () => {
+  const undo: Node = { kind: "sleep", id: 3, ms: 8000, cleanup: true };
+  const nodes: Node[] = [
+    { kind: "try", body: { kind: "sleep", id: 2, ms: 8000 }, finally: undo },
+    { kind: "loop", id: 4, times: 2, body: { kind: "run", id: 5, ms: 3000 } },
+  ];
+  const programs = [{ body: { kind: "allSettled", id: 1, nodes } as const }];
+  const faults = [{ kind: "cancel", at: 3, ms: 4000 }] as const;
+  await assertAgrees(await runTrial({ ...calm, faults, programs }));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

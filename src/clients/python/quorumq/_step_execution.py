@@ -758,7 +758,11 @@ class StepExecution:
                     pass
                 if call.error is None:
                     response = await self._send(item.operation, _fields_of(call, item))
-                    self._on_stored(call, response.get("step") or item.step or {})
+                    step = response.get("step") or item.step or {}
+                    self._on_stored(call, step)
+                    # Another call may have finished first, unknown to this execution.
+                    has_rivals = self._changes > 1 or any(one.is_waiting for one in self._calls)
+                    self._is_stale |= has_finished(step) and has_rivals
             except _Unsent:
                 if self._departure is None and self.violation is not None:
                     self._reject(call, self.fail(""))
@@ -780,9 +784,6 @@ class StepExecution:
         call.is_new = True
         if step["state"] == "retrying" and call.failure is not None:
             self._failed = call
-        # Another call may have finished first, unknown to this execution.
-        if has_finished(step) and (self._changes > 1 or any(c.is_waiting for c in self._calls)):
-            self._is_stale = True
 
     def _end_round(self, loop: str, rounds: int) -> None:
         prefix = round_prefix(loop, rounds - 1)

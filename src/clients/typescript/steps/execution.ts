@@ -694,19 +694,19 @@ export class StepExecution implements StepListener {
       const request = isRefused && kind === "run" ? refusalOf(call) : await spec.begin(call);
       if (request === null || !this.calls.has(call)) return;
       // A checkpoint would drop a refused step, and a replay would then complete the task.
-      const isUnstored = this.phase === "probing" || (this.wasRefused && !spec.isCleanup);
-      const { step = request.step }: StepResponse =
-        isUnstored && kind === "loop"
-          ? {}
-          : await this.send(request.op, call.fields + request.fields);
+      const isUnstored =
+        kind === "loop" && (this.phase === "probing" || (this.wasRefused && !spec.isCleanup));
+      const { step = request.step }: StepResponse = isUnstored
+        ? {}
+        : await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;
       if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
       this.log.merge(step as StoredStep);
       this.learn(call);
       call.isNew = true;
       if (step?.state === "retrying") this.failed = { call, error: request.error };
-      // Another call may have finished first, unknown to this execution.
-      if (hasFinished(step as StoredStep) && this.some(isWaiting)) this.unloaded++;
+      // Another call may have finished first, unknown to this execution. A load undoes what is not stored.
+      if (!isUnstored && hasFinished(step as StoredStep) && this.some(isWaiting)) this.unloaded++;
     } catch (error) {
       this.calls.delete(call);
       throw error;
