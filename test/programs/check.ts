@@ -228,11 +228,16 @@ class TaskCheck {
     this.differ("a step had a wrong outcome", `${name}: ${outcome}, instead of [${allowed}]`);
   }
 
-  /** A handler that returns waits for the steps that its other branches have begun. */
+  /**
+   * A handler that returns waits for the steps that its other branches have begun. One that a retry has
+   * reopened has not begun until it is called again.
+   */
   private checkLeftBehind(): void {
+    const { events, restart } = this;
     for (const { name } of this.reference.pending) {
-      if (this.awaited.has(name) && this.attempts.some((one) => one.name === name))
-        this.differ("a task completed before its step", name);
+      const from = restart?.provisional.includes(name) ? events.indexOf(restart) : 0;
+      const hasBegun = events.slice(from).some((e) => e.kind === "attempt" && e.name === name);
+      if (this.awaited.has(name) && hasBegun) this.differ("a task completed before its step", name);
     }
   }
 
