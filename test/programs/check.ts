@@ -69,8 +69,9 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
     events
       .slice(at)
       .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
-  const isRun = ({ name }: Saw) =>
-    events.some((one) => one.kind === "attempt" && one.name === name);
+  const hasEffect = (event: Saw) =>
+    events.some((one) => one.kind === "attempt" && one.name === event.name) ||
+    (!isFailure(event) && before[before.indexOf(event) + 1]?.kind === "attempt");
   const stands = (event: TaskEvent) =>
     !isUndone(event) &&
     event.kind !== "cancel" &&
@@ -81,7 +82,7 @@ function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[
   return [
     ...before.filter((event) => stands(event) && !moved.some((one) => one === event)),
     ...events.slice(at),
-    ...moved.filter((event) => stands(event) && isRun(event) && !isSeenAgain(event)),
+    ...moved.filter((event) => stands(event) && hasEffect(event) && !isSeenAgain(event)),
   ];
 }
 
@@ -220,7 +221,9 @@ class TaskCheck {
     // The error of its body has ended it.
     if (first.isLoop && first.received === outcome) return;
     const lateMs = ms - Math.min(...calls.map((call) => call.dueMs()));
-    if (event.isPrompt && this.end === null && lateMs > (this.history.slackMs ?? never))
+    // A step with attempts left has no time at which a cancel is due.
+    const isDue = outcome !== canceled || calls.some((call) => this.hasFinished(call.name));
+    if (event.isPrompt && isDue && this.end === null && lateMs > (this.history.slackMs ?? never))
       this.differ("an outcome came late", `${name}, by ${lateMs} ms`);
     const open = calls.filter((call) => !call.received);
     if (open.some((call) => reference.settle(call, outcome))) return;
