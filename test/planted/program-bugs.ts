@@ -43,8 +43,8 @@ const bugs: readonly Planted[] = [
     id: "PG6",
     what: "a replay delivers outcomes in the order of their calls",
     file: execution,
-    find: "(!first || call.order < first.order) &&",
-    put: "!first &&",
+    find: "(first && call.order >= first.order) ||",
+    put: "(first as unknown) ||",
   },
 ];
 
