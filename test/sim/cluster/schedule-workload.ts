@@ -34,6 +34,8 @@ export class ScheduleWorkload {
   private readonly everyMs: number;
   /** Task ids by scheduled time. */
   private readonly tasks = new Map<number, string>();
+  /** The latest wall time at which the schedule may have been created. */
+  private createdMs = 0;
 
   constructor(sim: ClusterSim) {
     this.sim = sim;
@@ -65,6 +67,7 @@ export class ScheduleWorkload {
     const identity = { tenant, name, when, shiftMs: 0, spreadMs: 0, ...policies };
     const definition = { ...identity, queue: "q", priority: 0, record };
     const createCommand = (fromMs: number): Command => {
+      if (!this.schedule) this.createdMs = Math.max(this.createdMs, fromMs);
       return { kind: "setSchedule", tenant, definition, fromMs, schedulesMax: 10 };
     };
     this.submit(createCommand, (isDone) => {
@@ -186,8 +189,10 @@ export class ScheduleWorkload {
       ({ offsetMs }, i) => offsetMs < (steps[i - 1]?.offsetMs ?? 0) - 60_000,
     );
     if (back.length > 1) return;
-    for (const [i, time] of times.entries()) {
-      const expected = (times[0] as number) + i * this.everyMs;
+    for (const [i, time] of times.slice(1).entries()) {
+      // The correction of a clock that was set back does not fill in the times before the creation.
+      if (time - this.everyMs <= this.createdMs) continue;
+      const expected = (times[i] as number) + this.everyMs;
       // The times after a step back have not been reached again.
       if (expected > schedule.lastMs) break;
       must(time === expected, "no scheduled time is skipped", time, expected);
