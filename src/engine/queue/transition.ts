@@ -22,6 +22,7 @@ import {
   creationOrderOf,
   failureReason,
   isDeadLetter,
+  isDeferred,
   isFinished,
   isPending,
   isQueued,
@@ -488,17 +489,21 @@ export class Transition {
     return this.state.retentionEnd(this.block, offset, to, this.options?.retentionMs, fromMs);
   }
 
-  /** Changes when a task's lease or retention ends. Its state stays the same. */
+  /** Changes when a task's wait, lease or retention ends. Its state stays the same. */
   setDue(offset: number, dueMs: number): void {
-    const { block } = this;
+    const { block, state } = this;
     const before = block.get(col.DUE, offset);
     if (before === dueMs) return;
+    const current = block.get(col.STATE, offset);
     this.isChanged = true;
-    this.index(block.get(col.STATE, offset), before, -1);
-    this.index(block.get(col.STATE, offset), dueMs, 1);
+    this.index(current, before, -1);
+    this.index(current, dueMs, 1);
+    // A queue's index sorts these tasks by their due time.
+    const isSorted = isDeferred(current) && block.getOptional(col.INDEX_POSITION, offset) > 0;
+    if (isSorted) state.index?.leave(block, offset);
     block.set(col.DUE, offset, dueMs);
-    if (before === never && isFinished(block.get(col.STATE, offset)))
-      this.state.releaseTask(block, offset);
+    if (isSorted) state.index?.enter(block, offset, null);
+    if (before === never && isFinished(current)) state.releaseTask(block, offset);
   }
 
   /** Updates the indexes and counts. The transition must not be used afterwards. */
