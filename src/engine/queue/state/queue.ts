@@ -50,6 +50,8 @@ export interface QueueLimiter {
   readonly isLimited: boolean;
   /** The lease token of the queue's last claim since the process started; 0 = none. */
   readonly lastToken: number;
+  /** The same for all queues under its limits. */
+  readonly lastSharedToken: number;
   /**
    * Returns how many tasks may start without taking permits that are due to other queues under the
    * same limits; Infinity if none of them competes. Not replicated, so `apply` must not call it.

@@ -105,6 +105,8 @@ export class Limit {
   readonly keys = new Map<string, PermitPool>();
   /** The limiters of the queues that are subject to this limit. */
   readonly limiters = new Set<Limiter>();
+  /** The highest `Limiter.lastToken` under this limit. */
+  lastToken = 0;
   /** This shard's allocation; null if it has the whole limit, in a cluster with one shard. */
   allocation: Allocation | null = null;
   /** The allocations of all shards. Only the limit's home shard maintains it. */
@@ -597,6 +599,10 @@ export class Limiter implements QueueLimiter {
     // Any key's breaker counts, because finding one that is not closed would take a scan.
     if (this.breakers.size > (own?.untilMs === 0 ? 1 : 0)) return true;
     return this.limits.some(({ settings }) => settings !== null);
+  }
+
+  get lastSharedToken(): number {
+    return this.limits.reduce((last, { lastToken }) => Math.max(last, lastToken), 0);
   }
 
   share(wantedOf: (queue: Queue) => number): number {

@@ -24,7 +24,7 @@ const yieldMsMax = 250;
 interface Yield {
   readonly source: WorkSource;
   readonly sinceMs: number;
-  /** The latest lease token of the other queues. */
+  /** The latest lease token at that time. A higher one shows that another queue has started a task. */
   readonly token: number;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
@@ -46,16 +46,19 @@ export class Turns {
    */
   share(source: WorkSource, queue: WorkQueue, own: readonly string[] | null): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
-    let token = 0;
+    let rivalToken = 0;
     const share = queue.limiter.share((other) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
-      if (wanted > 0) token = Math.max(token, other.limiter?.lastToken ?? 0);
+      if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
       return wanted;
     });
     if (share === Number.POSITIVE_INFINITY) return share;
     const nowMs = this.deps.nowMs();
     const known = this.yielding.get(queue);
-    const sinceMs = known?.token === token ? known.sinceMs : nowMs;
+    const { sinceMs, token } =
+      known && rivalToken <= known.token
+        ? known
+        : { sinceMs: nowMs, token: queue.limiter.lastSharedToken };
     this.yielding.set(queue, { source, sinceMs, token, isCurrent: true });
     this.schedule();
     return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);

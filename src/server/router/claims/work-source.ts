@@ -18,6 +18,7 @@ export interface WorkQueue {
   /** Absent if the queue is known from reports, whose sender has already taken turns. */
   readonly limiter?: {
     readonly lastToken: number;
+    readonly lastSharedToken: number;
     /** See `QueueLimiter.share` (engine/queue/state/queue.ts). */
     share(wantedOf: (queue: WorkQueue) => number): number;
   } | null;
