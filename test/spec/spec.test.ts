@@ -198,3 +198,40 @@ test("the keys of an ordered single-shard queue start at once and within their l
     { kind: "wait", ms: 1500 },
   ]);
 });
+
+test("a single-shard queue's index follows a waiting task whose due time changes", async () => {
+  const item = { taskId: "t", leaseToken: "latest" };
+  const send = (...items: object[]) =>
+    request("POST /tasks/steps", {}, { items: items.map((one) => ({ ...item, ...one })) });
+  await check(1, [
+    request("PUT /queues/:queue", { queue: "a" }, { singleShard: true }),
+    request("POST /tasks", {}, { queue: "a", payload: "t" }),
+    request(claimRoute, {}, {}),
+    send({ op: "wait", name: "v" }, { op: "suspend", names: ["v"], tentative: true }),
+    send({ op: "stay" }),
+  ]);
+});
+
+test("a waiting claim yields a permit only once, although its rivals change", async () => {
+  const create = (queue: string, payload: string, fields = {}) =>
+    request("POST /tasks", {}, { queue, payload, priority: 5, ...fields });
+  await check(1, [
+    request("PUT /limits/:name", { name: "m" }, { concurrency: 1 }),
+    ...[..."abc"].map((queue) => request("PUT /queues/:queue", { queue }, { limits: ["m"] })),
+    create("c", "running"),
+    request(claimRoute, {}, {}),
+    create("a", "rival"),
+    create("b", "own", { priority: 0 }),
+    request(claimRoute, {}, { queues: ["b"], waitSeconds: 3 }),
+    request(claimRoute, {}, {}),
+    request(
+      "POST /tasks/:id/result",
+      { id: "running" },
+      { leaseToken: "latest", state: "completed" },
+    ),
+    { kind: "wait", ms: 100 },
+    request("POST /tasks/:id/cancel", { id: "rival" }, {}),
+    create("c", "other"),
+    { kind: "wait", ms: 1000 },
+  ]);
+});

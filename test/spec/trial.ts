@@ -125,14 +125,19 @@ export class Trial {
 
   /** @param pathTask - the name of the task in the request's path */
   private resolveFields(fields: References, pathTask?: string): object | null {
-    const { named } = this.model;
+    const { named, tasks } = this.model;
+    // The id of a deleted task may belong to a new one with the same idempotency key.
+    const find = (wanted: string) => {
+      const one = named.get(wanted);
+      return tasks.some((other) => other !== one && other.id === one?.id) ? undefined : one;
+    };
     const { ids, taskId, leaseToken } = fields;
     const items = fields.items?.map((item) => this.resolveFields(item));
     if (items?.includes(null)) return null;
     const name = pathTask ?? taskId;
-    const task = named.get(name ?? "");
+    const task = find(name ?? "");
     const lease = task && leaseToken && leaseOf(task, { leaseToken });
-    const known = ids?.flatMap((one) => named.get(one)?.id ?? []);
+    const known = ids?.flatMap((one) => find(one)?.id ?? []);
     if ((name && !task) || (leaseToken && !lease) || known?.length === 0) return null;
     const holder = lease && { leaseToken: lease.token };
     return { ...fields, ...holder, items, ids: known, taskId: taskId && task?.id };
@@ -205,7 +210,9 @@ function isMalformed({ status, body }: ApiResponse): boolean {
   return (
     status === 400 &&
     !/singleShard/.test(JSON.stringify(body)) &&
-    / is (required|not a known field)| needs? |no task is named|must /.test(JSON.stringify(body))
+    / is (required|not a known field)| needs? | requires |no task is named|must /.test(
+      JSON.stringify(body),
+    )
   );
 }
 

@@ -145,11 +145,19 @@ export const admin: Feature = (model) => {
         if (task.state === "deleted") return { code: "not_found" };
         cancelForClient(task, body.force);
         if (isEnding(task)) return { ending: task.ending?.state };
-        return task.state === "canceled" ? { state: "canceled" } : { code: "already_settled" };
+        if (task.state !== "canceled") return { code: "already_settled" };
+        // The retry of a parent may have waited for the end of this child's cleanup.
+        model.update();
+        return isUnfinished(task) ? { id: task.id } : { state: "canceled" };
       },
-      "POST /queues/:queue/purge": ({ params, body }: Call<Selection>) => ({
-        purged: purge(model, select(params.queue, body)),
-      }),
+      "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
+        const purged = purge(model, select(params.queue, body));
+        if (model.shards === 1 || body.ids) return { purged };
+        // Shards are purged in turn, so a later one may have gained a task as a result.
+        model.update();
+        const gone = select(params.queue, body).filter((task) => !model.shown(task));
+        return { purged: purged + purge(model, gone) };
+      },
       "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {
         const { from, to } = body;
         const selected = select(params.queue, { states: ["failed"], ...body })

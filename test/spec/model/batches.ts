@@ -23,6 +23,8 @@ interface Definition {
 interface Shown {
   readonly id: string;
   readonly finishedAt?: string;
+  readonly onSuccessTaskId?: string;
+  readonly onFinishTaskId?: string;
 }
 
 /** How long the product may take to notice that a batch has finished, in ms. */
@@ -123,7 +125,9 @@ class Batch {
     const fields = this.definition[when];
     if (!fields) return;
     const due = model.now + toMs(fields.delaySeconds);
-    this.followUps[when] ??= model.create({ name: fields.payload, origin: "batch", fields, due });
+    const id = this.shown?.[`${when}TaskId`];
+    const name = fields.payload;
+    this.followUps[when] ??= model.create({ name, origin: "batch", fields, due, id });
   }
 
   /** @throws Difference */

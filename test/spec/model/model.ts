@@ -140,6 +140,8 @@ export interface NewTask {
   readonly scheduledAt?: number | undefined;
   /** Tells the task of a backfill from that of a scheduled run with the same time. */
   readonly isBackfill?: boolean;
+  /** Its id, if the product shows that elsewhere. The task itself may be gone by the end of the step. */
+  readonly id?: string | undefined;
 }
 
 /** Returns whether an id is derived from a key, as that of a backfill is: a UUID of version 8. */
@@ -250,8 +252,8 @@ export class Model {
 
   /** Creates a task, with the id that the product has given it. */
   create(description: NewTask): Task {
-    const { name, origin, fields, due, scheduledAt } = description;
-    const shown = this.findNew(description);
+    const { name, origin, fields, due, scheduledAt, id } = description;
+    const shown = this.findNew(description) ?? (id && { id, shard: 0 });
     if (!shown) throw new Difference("missing task", `${name} should be in ${fields.queue}`);
     const isCopy = origin === "copy" || origin === "deadLetter";
     const maxAttemptsNow = () =>

@@ -69,6 +69,8 @@ export const ordering: Feature = (model) => {
   /** Returns how clearly the product treats a task as the head of its key. */
   function headScore(task: Task): number {
     const shown = model.shown(task);
+    // It may have started before its queue became ordered.
+    if (shown?.state === "leased") return 1.5;
     return shown?.state !== "delayed" ? 2 : shown.due === null ? 0 : 1;
   }
 

@@ -2,6 +2,7 @@
 import { homeShardOfQueue } from "../../../src/common/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { Difference, type Feature } from "./model.ts";
+import { running } from "./running.ts";
 import type { QueueSettings, Task } from "./task.ts";
 
 function targetsOf({ copyTo = [], deadLetterQueue }: QueueSettings): string[] {
@@ -16,6 +17,7 @@ const optionsOf = ({ fields: { payload, attributes, tags, ...options } }: Task) 
 
 export const singleShard: Feature = (model) => {
   const isSingleShard = (queue: string) => model.settings(queue).singleShard === true;
+  const homeOf = (queue: string) => homeShardOfQueue(specTenant, queue, model.shards);
 
   /** Returns whether, after a change, tasks of a single-shard queue could reach an ordered one. */
   function feedsOrderedQueue(changed: string, next: QueueSettings): boolean {
@@ -35,6 +37,8 @@ export const singleShard: Feature = (model) => {
       if (!is && (settings.eventLogSize || settings.maxCompleted || settings.maxFailed))
         return true;
       if (was !== is && model.tasks.some((task) => task.queue === queue)) return true;
+      const isAway = (task: Task) => task.queue === queue && task.shard !== homeOf(queue);
+      if (is && running(model, isAway).length > 0) return true;
       if (model.shards > 1 && feedsOrderedQueue(queue, settings)) return true;
       const isFed =
         [...model.queues.values()].some((other) => targetsOf(other).includes(queue)) ||
@@ -46,7 +50,7 @@ export const singleShard: Feature = (model) => {
 
     moved(task, _from, cause) {
       if (cause !== "create" || !isSingleShard(task.queue)) return;
-      if (task.shard !== homeShardOfQueue(specTenant, task.queue, model.shards))
+      if (task.shard !== homeOf(task.queue))
         throw new Difference("home shard", `${task.name} is in shard ${task.shard}`);
     },
 

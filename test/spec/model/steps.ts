@@ -199,8 +199,8 @@ export const steps: Feature = (model) => ({
     own.isOutdated = false;
     if (cause === "retry") {
       reopenFailures(model, task);
-      reopenInParent(model, task);
       retryChildren(model, task);
+      reopenInParent(model, task);
     }
     if (task.state === "failed") heal(model, task);
     if (!task.ending) own.isUnwound = false;
