@@ -239,7 +239,7 @@ groups:
 
       - alert: QuorumQHealthWarning
         expr: >-
-          max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|diverged_replica|unlisted_store|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|full_quota|undelivered_settings|blocked_keys|dead_node|stuck_move"}) > 0
+          max by (kind, about) (quorumq_health_warnings{kind=~"low_memory|connection_limit|foreign_cluster|diverged_replica|unlisted_store|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|unapplied_definition|full_pool|full_quota|undelivered_settings|blocked_keys|dead_node|stuck_move"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

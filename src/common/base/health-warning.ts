@@ -9,6 +9,7 @@ const queueKinds = [
   "full_pool",
   "full_quota",
   "blocked_schedule",
+  "unapplied_definition",
 ] as const;
 
 /** The kinds of warning about shards that lack their intended margin. */

@@ -59,7 +59,13 @@ export interface Feature<Service = unknown> {
   /** HTTP routes. Their handlers receive the service as `call.service`. */
   readonly routes?: readonly HttpRoute<Service>[];
 
-  /** Starts the feature's background jobs, once in every process that runs shards. */
+  /** Whether its routes never redirect, because one request writes to objects in several shards. */
+  readonly forwards?: boolean;
+
+  /**
+   * Starts the feature's background jobs, once in every process that runs shards. They have no client to
+   * redirect, so their `shards` and `admin` always forward.
+   */
   startJobs?(context: FeatureContext): readonly Job[];
 
   registerMetrics?(context: FeatureContext): void;

@@ -508,7 +508,9 @@ export class QueueNode implements ManagedNode {
         return { ...router.health(), groups, warnings: warnings() };
       },
     });
-    const jobs = features.flatMap((feature) => feature.startJobs?.(context) ?? []);
+    const { admin, router: forwarding } = ports.forwarding;
+    const jobContext = { ...context, admin, shards: new ShardClient(forwarding) };
+    const jobs = features.flatMap((feature) => feature.startJobs?.(jobContext) ?? []);
     this.jobs = [startSettingsDelivery(context), startSettingsMirror(context), ...jobs];
     this.addHealthChecks(context);
     registerNodeInfo(metrics, this.nodeId, self.version);

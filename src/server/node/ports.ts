@@ -8,6 +8,7 @@ import { AdminRouter } from "../router/admin/admin-router.ts";
 import { BulkRouter } from "../router/admin/bulk-actions.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { forwardingRouter, type ShardRouter, trackingRouter } from "../router/shard-router.ts";
+import type { WriteTracker } from "../router/write-tracker.ts";
 import { features, settingsChecks, settingsListeners } from "./features.ts";
 
 export interface PortsDeps extends Omit<FeatureContext, "shards" | "router" | "admin"> {
@@ -19,17 +20,17 @@ export interface PortsDeps extends Omit<FeatureContext, "shards" | "router" | "a
 export interface Ports extends RoutedServices {
   readonly admin: AdminRouter;
   /** The same interfaces for requests that must be forwarded instead of redirected. */
-  readonly forwarding: RoutedServices;
+  readonly forwarding: RoutedServices & { readonly router: ShardRouter };
 }
 
 export function createPorts(router: ShardRouter, deps: PortsDeps): Ports {
   return { ...portsOf(router, deps), forwarding: portsOf(forwardingRouter(router), deps) };
 }
 
-function portsOf(router: ShardRouter, deps: PortsDeps): Omit<Ports, "forwarding"> {
+function portsOf(router: ShardRouter, deps: PortsDeps) {
   return {
     ...servicesOf(router, deps, features),
-    tracking(writes, name) {
+    tracking(writes: WriteTracker, name: string) {
       const needed = features.filter((feature) => feature.name === name);
       return servicesOf(trackingRouter(router, writes), deps, needed);
     },

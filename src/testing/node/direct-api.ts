@@ -58,11 +58,11 @@ export class DirectApi {
 
   constructor(context: HttpContext, groups: readonly HttpRouteGroup[]) {
     this.context = context;
-    this.routes = groups.flatMap(({ name, routes = [] }) =>
+    this.routes = groups.flatMap(({ routes = [], ...group }) =>
       routes.flatMap((route) => {
         const [method = ""] = route.endpoint.split(" ");
         return pathsOf(route).map(([url]) => {
-          return { method, segments: url.split("/"), group: { name, routes: [route] } };
+          return { method, segments: url.split("/"), group: { ...group, routes: [route] } };
         });
       }),
     );

@@ -104,6 +104,42 @@ test("definitions are read without the overrides in the missing shard", () =>
     });
   }));
 
+const scheduled = (queue: string) => {
+  const schedules = names.map((name) => ({ name, cron: "@yearly", payload: 1 }));
+  return { mode: "start", definitions: [{ queue, schedules }] };
+};
+
+async function countSchedules(node: ClusterNode): Promise<number> {
+  return (await node.call<{ schedules: object[] }>("GET /v1/schedules")).schedules.length;
+}
+
+test("a node that redirects gives a definition its schedules in the shards of other leaders", () =>
+  run(async (leader) => {
+    for (const shard of shards) {
+      await leader(shard).call("POST /v1/definitions", scheduled("q"));
+      assert.equal(await countSchedules(leader(0)), names.length);
+      await leader(shard).call("DELETE /v1/definitions/q");
+      assert.equal(await countSchedules(leader(0)), 0);
+    }
+  }, "redirect"));
+
+test("schedules that a definition could not get are reported, and added later", () =>
+  run(async (leader, _, cluster) => {
+    const [node, lost] = [leader(0), leader(1)];
+    const isReported = async () =>
+      /unapplied_definition/.test(JSON.stringify((await node.send("GET /v1/health")).body));
+    const published = node.send("POST /v1/definitions", scheduled("q"));
+    const schedules = () => node.send<{ schedules?: object[] }>("GET /v1/schedules");
+    while (!(await schedules()).body.schedules?.length);
+    lost.kill();
+    await published;
+    await cluster.sleep(60_000);
+    assert.equal(await isReported(), true);
+    await lost.start();
+    await cluster.sleep(90_000);
+    assert.deepEqual([await countSchedules(node), await isReported()], [names.length, false]);
+  }, "redirect"));
+
 test("a declared queue needs only its own shard, and a new one names the shard that may have its tasks", () =>
   run(async (leader, lose) => {
     const [node, known, unknown] = [leader(0), nameIn(2), nameIn(0)];

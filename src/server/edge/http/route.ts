@@ -274,6 +274,8 @@ export interface RouteHooks extends Omit<RouteOptions, "url"> {
 export interface HttpRouteGroup {
   readonly name: string;
   readonly routes?: readonly HttpRoute[];
+  /** Whether the routes never redirect. */
+  readonly forwards?: boolean;
 }
 
 /** Makes the compiler reject a route that does not say what it means for a restricted token. */

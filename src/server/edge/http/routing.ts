@@ -76,11 +76,12 @@ export function addRoutes(
     v1: new TaskSerializer(context.reader, "v1"),
     codeq: new TaskSerializer(context.reader, "codeq"),
   };
-  for (const { name, routes = [] } of groups) {
+  for (const { name, routes = [], forwards } of groups) {
+    const contexts = { context: forwards ? forwarding : context, forwarding };
     for (const route of routes) {
       for (const [url, dialect] of pathsOf(route)) {
         const json = serializers[dialect];
-        addRoute(app, route, { url, dialect, json, name, context, forwarding });
+        addRoute(app, route, { url, dialect, json, name, ...contexts });
       }
     }
   }

@@ -1,6 +1,6 @@
 import type { Feature } from "../feature.ts";
 import { definitionModule } from "./commands.ts";
-import { startDefinitionJob } from "./jobs.ts";
+import { findUnappliedDefinitions, startDefinitionJob } from "./jobs.ts";
 import { definitionsQuery } from "./queries.ts";
 import { definitionRoutes } from "./routes.ts";
 import { DefinitionService } from "./service.ts";
@@ -11,5 +11,7 @@ export const definitionsFeature: Feature<DefinitionService> = {
   queries: [definitionsQuery],
   createService: (context) => new DefinitionService(context),
   routes: definitionRoutes,
+  forwards: true,
   startJobs: (context) => [startDefinitionJob(context)],
+  checkHealth: findUnappliedDefinitions,
 };

@@ -1,4 +1,5 @@
 /** Finishes publications that were interrupted, and notices the definitions whose workers are gone. */
+import type { HealthWarning } from "../../../common/base/health-warning.ts";
 import { type Job, startPeriodicJob } from "../../router/periodic-job.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { FeatureContext } from "../feature.ts";
@@ -24,4 +25,16 @@ export function startDefinitionJob(context: FeatureContext): Job {
     }
     return false;
   });
+}
+
+/** Finds the definitions whose publication is unfinished. Only the leader of their shard reports them. */
+export function findUnappliedDefinitions({ shards }: FeatureContext): HealthWarning[] {
+  const shard = shards.routes.replica(definitionShard);
+  const all = shard?.leads ? [...definitionsOf(shard.state).byKey.values()] : [];
+  return all
+    .filter(({ state }) => state.baselines.length > 0)
+    .map(({ tenant, name }) => {
+      const text = `queue ${name}: its definition is not fully applied, so its schedules may not run: publish it again to see the error`;
+      return { kind: "unapplied_definition", about: `${tenant}/${name}`, text };
+    });
 }
