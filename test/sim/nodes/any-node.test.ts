@@ -5,6 +5,7 @@ import { homeShardOfQueue, keyInShard } from "../../../src/common/base/task/home
 import { parseTaskId } from "../../../src/common/base/task/id.ts";
 import { pathsOf } from "../../../src/server/edge/http/route.ts";
 import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
+import { exampleTopicPolicy } from "../../../src/server/features/topics/schema.ts";
 import { features } from "../../../src/server/node/features.ts";
 import { type ClusterNode, NodeCluster } from "./node-cluster.ts";
 
@@ -54,6 +55,28 @@ test("a drained node serves every route", () =>
     assert.ok(routes.length > 100);
     assert.deepEqual(failed, []);
   }));
+
+for (const shards of [1, 2]) {
+  test(`a node that leads none of ${shards} shards redirects a request, or completes it`, () => {
+    const settings = { "storage.numShards": shards, routing: "redirect" };
+    return NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
+      const leaders = (await cluster.untilSettled()).shards.map(({ leader }) => leader);
+      const follower = cluster.nodes.find(({ id }) => !leaders.includes(id)) as ClusterNode;
+      const leader = cluster.node(leaders.at(-1) ?? "");
+      const requests = [
+        ["PUT /v1/queues/ordered", { ordered: true }],
+        ["PUT /v1/queues/source", { deadLetterQueue: "ordered" }],
+        ["POST /v1/queues/single/declare", {}],
+        ["PUT /v1/codeq/admin/topics/topic", { ...exampleTopicPolicy, maxConsumers: 2 }],
+      ] as const;
+      for (const [endpoint, body] of requests) {
+        const { status } = await follower.send(endpoint, body);
+        assert.ok(status === 307 || status < 300, `${endpoint}: ${status}`);
+        await leader.call(endpoint, body);
+      }
+    });
+  });
+}
 
 for (const shards of [1, 3]) {
   test(`a drained node follows the settings of ${shards} shards, also after a failover`, () =>

@@ -201,8 +201,7 @@ export class LimitService {
   }
 
   private get options(): SubmitOptions {
-    const forward = this.shards.ids.length > 1 ? "always" : "ifConcerned";
-    return { bytes: limitBytes, forward, errors };
+    return { bytes: limitBytes, forward: "ifLeading", errors };
   }
 }
 

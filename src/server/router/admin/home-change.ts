@@ -143,8 +143,11 @@ export class HomeChange {
     if (this.home !== null) return change();
     // A refusal stays definite, although the pending settings have been written.
     const shards = this.shards.untracked();
-    const setPending = (settings: QueueSettings | null) =>
-      changeAllShards(shards, { kind: "setPendingSettings", ...this.target, id, settings }, {});
+    const setPending = (settings: QueueSettings | null) => {
+      const command = { kind: "setPendingSettings", ...this.target, id, settings } as const;
+      // A node that would redirect step 3 must do so before it has written anything.
+      return changeAllShards(shards, command, { forward: settings ? "ifLeading" : "always" });
+    };
     const deadlineMs = clock.monotonicMs() + constants.pendingSettingsMs / 2;
     await setPending(this.settings).catch(async (error: unknown) => {
       if (!(error instanceof QueueError && error.code === "unknown_outcome")) throw error;
