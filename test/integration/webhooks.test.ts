@@ -4,13 +4,16 @@
  */
 import assert from "node:assert/strict";
 import { createHmac } from "node:crypto";
+import { once } from "node:events";
+import { createServer, type ServerResponse } from "node:http";
 import { test } from "node:test";
 import { createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { runCli } from "./cli/run.ts";
+import { Cluster } from "./cluster/cluster.ts";
 import { producers, send, targetOf } from "./maxima/clients.ts";
-import { makeDirectory, startServer } from "./process.ts";
+import { freePort, makeDirectory, startServer } from "./process.ts";
 import { WebhookReceiver } from "./webhook-receiver.ts";
 
 const taskCount = 100;
@@ -116,4 +119,27 @@ test("a URL with a private address is rejected wherever it is submitted", async 
     );
     await submit("http://10.1.0.1/hook");
   }
+});
+
+test("a call that ends while its node shuts down is not repeated", async (t) => {
+  const [cluster, port] = await Promise.all([Cluster.start(), freePort()]);
+  t.after(() => cluster.stop());
+  const receiver = createServer().listen(port, "127.0.0.1");
+  t.after(() => void receiver.close());
+  const called = once(receiver, "request");
+  const [leader, followers] = [await cluster.leader(), await cluster.followers()];
+  const client = httpClient(followers.map(({ url }) => url));
+  const webhook = `http://127.0.0.1:${port}/hook`;
+  await (await client.tasks.enqueue("a", 1, { webhook })).cancel();
+  const [, response] = (await called) as [unknown, ServerResponse];
+
+  const ended = leader.end("SIGTERM");
+  await cluster.until("another leader", async () => {
+    const groups = await Promise.all(followers.map((node) => node.groups()));
+    return groups.flat().some(({ isLeader }) => isLeader) || null;
+  });
+  response.end();
+  await ended;
+  const { ready, delayed, leased } = await client.queues.get("$webhook");
+  assert.deepEqual([ready, delayed, leased], [0, 0, 0]);
 });

@@ -394,7 +394,7 @@ export class ShardRouter implements Router, ShardListener {
 
   private release(grants: readonly Grant[]): void {
     for (const grant of grants) {
-      const batch = this.settleBatch(grant.tenant, grant.workerId);
+      const batch = this.settleBatch(grant.tenant, grant.workerId, "always");
       for (let i = 0; i < grant.count; i++) batch.release(grant.ids, 16 * i, grant.leaseToken);
       // If the release fails too, the leases expire.
       batch.send(() => undefined);

@@ -174,7 +174,7 @@ function* serializeTasks(
 
 /** Releases the tasks that a client will not receive. */
 function release({ router, logger }: HttpDeps, grant: Grant): void {
-  const batch = router.settleBatch(grant.tenant, grant.workerId);
+  const batch = router.settleBatch(grant.tenant, grant.workerId, "always");
   for (let i = 0; i < grant.count; i++) batch.release(grant.ids, i * 16, grant.leaseToken);
   batch.send((results) => {
     // If the release fails, the lease simply expires.

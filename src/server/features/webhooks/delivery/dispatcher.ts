@@ -167,7 +167,8 @@ export class WebhookDispatcher {
 
   private sendSettles(): void {
     if (this.settles.length === 0) return;
-    const batch = this.deps.router.settleBatch(systemTenant, this.workerId);
+    // A stopping node has transferred its leaderships by the time its last calls end.
+    const batch = this.deps.router.settleBatch(systemTenant, this.workerId, "always");
     for (const add of this.settles.splice(0)) add(batch);
     // If the settle fails, the call is repeated when its lease expires.
     batch.send(() => undefined);
