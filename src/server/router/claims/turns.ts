@@ -58,7 +58,7 @@ export class Turns {
     const { sinceMs, token } =
       known && rivalToken <= known.token
         ? known
-        : { sinceMs: nowMs, token: queue.limiter.lastSharedToken };
+        : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
     this.yielding.set(queue, { source, sinceMs, token, isCurrent: true });
     this.schedule();
     return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);
@@ -69,10 +69,13 @@ export class Turns {
     this.isScheduled = true;
     this.deps.timers.after(retryMs, () => {
       this.isScheduled = false;
-      for (const one of this.yielding.values()) one.isCurrent = false;
+      // A report to another node asks for the share only after the retry has returned.
+      for (const [queue, one] of this.yielding) {
+        if (one.isCurrent) one.isCurrent = false;
+        else this.yielding.delete(queue);
+      }
+      if (this.yielding.size > 0) this.schedule();
       this.retry();
-      for (const [queue, { isCurrent }] of this.yielding)
-        if (!isCurrent) this.yielding.delete(queue);
     });
   }
 
