@@ -235,3 +235,13 @@ test("a waiting claim yields a permit only once, although its rivals change", as
     { kind: "wait", ms: 1000 },
   ]);
 });
+
+test("a task starts when its queue leaves a limit and becomes ordered at once", async () => {
+  await check(1, [
+    request("PUT /limits/:name", { name: "m" }, { concurrency: 0 }),
+    request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+    request("POST /tasks", {}, { queue: "a", payload: "t" }),
+    request(claimRoute, {}, { waitSeconds: 20 }),
+    request("PUT /queues/:queue", { queue: "a" }, { ordered: true }),
+  ]);
+});

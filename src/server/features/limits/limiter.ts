@@ -550,7 +550,8 @@ export class Limiter implements QueueLimiter {
   }
 
   get isBlocked(): boolean {
-    if (this.queue.awaitsPositions) return true;
+    // An idle limiter is dropped, and could not unblock its queue afterwards.
+    if (this.queue.awaitsPositions && !this.isIdle) return true;
     return this.breakers.get("")?.isBlocked === true || this.pools.some((pool) => pool.isBlocked);
   }
 
