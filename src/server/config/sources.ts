@@ -55,13 +55,19 @@ export interface Flags {
 
 const keysByName = new Map<string, ConfigKey>(configKeyNames.map((key) => [key, key]));
 
-/** Reads `--<key> value`, `--<key>=value` and, for switches, `--<key>`. */
+/** Reads `--<key> value`, `--<key>=value` and, for switches, also `--<key>`. */
 export function readFlags(argv: readonly string[], problems: string[]): Flags {
   const options: Record<string, { type: "string" | "boolean" }> = { config: { type: "string" } };
   for (const [name, key] of keysByName) {
     options[name] = { type: definitionOf(key).type.isSwitch ? "boolean" : "string" };
   }
-  const { tokens } = parseArgs({ args: [...argv], options, strict: false, tokens: true });
+  const args: string[] = [];
+  for (const arg of argv) {
+    const followsSwitch =
+      options[/^--(.*)/u.exec(args.at(-1) ?? "")?.[1] ?? ""]?.type === "boolean";
+    args.push(followsSwitch && !arg.startsWith("-") ? `${args.pop()}=${arg}` : arg);
+  }
+  const { tokens } = parseArgs({ args, options, strict: false, tokens: true });
   const values: RawValue[] = [];
   const seen = new Set<string>();
   let isAfterUnknown = false;

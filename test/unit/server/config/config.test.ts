@@ -71,7 +71,9 @@ describe("layers", () => {
     assert.equal(parse({ env: { PORT: "", QUORUMQ_HTTP_PORT: "" } }).config.http.port, 8080);
   });
 
-  test("a switch works alone or with false", () => {
+  test("a switch works alone or with a value", () => {
+    for (const value of [true, false])
+      assert.equal(parse({ argv: ["--insecure", `${value}`] }).config.insecure, value);
     assert.equal(parse({ argv: ["--insecure"] }).config.insecure, true);
     assert.equal(
       parse({ argv: ["--insecure=false"], env: { QUORUMQ_INSECURE: "1" } }).config.insecure,
