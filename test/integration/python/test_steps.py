@@ -198,6 +198,9 @@ class StepTest(StepCase):
         for handle in [self.enqueue("hangs"), self.enqueue("stops")]:
             text = "the step 'slow' exceeded its time limit of 0.05 s"
             self.assertEqual(handle.result(DEADLINE), [text, None])
+        with self.assertLogs("quorumq.worker", "WARNING") as logs:
+            release.set()
+            until(lambda: any("'slow'" in one and "has succeeded" in one for one in logs.output))
 
     def test_waits_free_the_slot_and_cost_no_attempt(self):
         def handler(payload, context):

@@ -374,8 +374,8 @@ class Lease:
             is_final = settlement.route == "result" or task.attempts >= task.max_attempts
             logger.log(
                 logging.ERROR if is_final else logging.WARNING,
-                "%s failed in attempt %d of %d",
-                *(self._name, task.attempts, task.max_attempts),
+                "%s failed %sin attempt %d of %d",
+                *(self._name, "permanently " if is_final else "", task.attempts, task.max_attempts),
                 exc_info=error,
                 extra=self._extra,
             )

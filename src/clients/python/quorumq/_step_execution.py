@@ -228,9 +228,16 @@ class StepExecution:
 
     async def attempted(self, attempt: StepAttempt, item: Item | None) -> Json | StepAttempt:
         """Stores the outcome of an attempt, or None if it does not count. Then like `perform`."""
+        has_succeeded = item is not None and item.operation == "save"
+        if has_succeeded and not attempt.is_running and attempt.signal.reason == "timeout":
+            logger.warning(
+                "the step %r of task %s of the queue %s has succeeded after it had failed by its "
+                "time limit; give what it calls a shorter timeout",
+                *(attempt.call.name, self.link.task.id, self.link.task.queue),
+            )
         if self.closed_with is None:
             self.end_attempt(attempt, item)
-        elif item is not None and item.operation == "save" and attempt.is_running:
+        elif item is not None and has_succeeded and attempt.is_running:
             # The lease may last long enough to spare the next execution this step.
             with suppress(QuorumQError):
                 await self.link.send("save", _fields_of(attempt.call, item))

@@ -2,6 +2,7 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import type { QuorumQError } from "../errors.ts";
+import { emitWarning } from "../host.ts";
 import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
 import type { Call, StepRequest } from "./call.ts";
@@ -55,10 +56,21 @@ class Attempt implements Work {
       this.timer = timers.after(seconds * 1000, () => {
         this.timeout = timeLimitError(seconds);
         // A function that ends soon after its signal does not overlap its next attempt.
-        this.timer = timers.after(constants.clientAbortGraceMs / 2, () => reject(this.timeout));
+        this.timer = timers.after(constants.clientAbortGraceMs / 2, () => {
+          reject(this.timeout);
+          result.then(() => this.#warnOfLateSuccess(), reject);
+        });
         this.abort(this.timeout);
       });
     });
+  }
+
+  /** Warns for every task, because its handler may have compensated for an effect that has now occurred. */
+  #warnOfLateSuccess(): void {
+    const { taskId, queue } = this.#link;
+    const subject = `the step "${this.#name}" of the task ${taskId} in ${queue}`;
+    const advice = "pass its abortSignal to what it calls";
+    emitWarning(`${subject} has succeeded after it had failed by its time limit; ${advice}`);
   }
 
   abort(reason: QuorumQError): void {

@@ -164,6 +164,18 @@ describe("retries", () => {
     assert.deepEqual([await handle.result(), (await handle.get()).attempts], [2, 1]);
   });
 
+  test("Temporal: a step that succeeds after its time limit is reported", async (t) => {
+    const { open, opened } = gate();
+    const handler = ({ step }: HandlerContext) => step.run("ship", () => opened);
+    const options = { timeLimitSeconds: 10, maxAttempts: 1 };
+    const { advance, handle } = await startTask(t, handler, { options, idleSeconds: 0.05 });
+    await advance(20);
+    await assert.rejects(handle.result(), /exceeded its time limit/u);
+    const warned = once(process, "warning");
+    open();
+    assert.match(String(await warned), RegExp(`"ship" of the task ${handle.id} .* has succeeded`));
+  });
+
   test("an error keeps its class and properties, but not its credentials", async (t) => {
     class HttpError extends RangeError {
       readonly response = { status: 402, headers: { authorization: "secret", "retry-after": "5" } };
