@@ -554,7 +554,7 @@ function takeSignal(g: Generator): Step | null {
 function finishHandler(g: Generator, outcome: string, { name }: TaskStep, task: Task): object {
   const [action, body] = g.pick<[string, object]>(
     ["nack", {}],
-    ["result", { state: "failed", error: "e" }],
+    ["result", { state: "failed", error: g.name("e") }],
   );
   const fields = { leaseToken: "latest", ...body };
   if (g.random.chance(0.8))

@@ -111,6 +111,20 @@ export const admin: Feature = (model) => {
       .sort((a, b) => (a.id < b.id ? -1 : 1));
   }
 
+  /**
+   * Returns the tasks that an action has also removed or canceled, because it had created or resumed
+   * them in a shard that it had yet to visit.
+   */
+  function selectLater(queue: string | undefined, selection: Selection): Task[] {
+    if (model.shards === 1 || selection.ids) return [];
+    model.update();
+    return select(queue, selection).filter((task) => {
+      const shown = model.shown(task);
+      const isCanceled = shown?.state === "canceled" || shown?.ending === "canceled";
+      return !shown || (isCanceled && isUnfinished(task) && !isEnding(task));
+    });
+  }
+
   function cancelForClient(task: Task, force?: boolean): void {
     if (task.state === "canceled" || isEnding(task))
       for (const rules of model.rules) rules.canceledAgain?.(task);
@@ -128,7 +142,9 @@ export const admin: Feature = (model) => {
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
     const wereEnding = tasks.filter(isEnding);
-    for (const task of tasks) cancelForClient(task, body.force);
+    // A child's report reaches its parent only after the request has canceled that too.
+    for (const task of model.tasks.filter((one) => tasks.includes(one)))
+      cancelForClient(task, body.force);
     // A child is not counted if its parent's cancel has removed it, or has begun its cleanup.
     const mayBeGone = (task: Task) =>
       task.origin === "child" && (model.settings(task.queue).maxFailed === 0 || isEnding(task));
@@ -152,11 +168,7 @@ export const admin: Feature = (model) => {
       },
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
         const purged = purge(model, select(params.queue, body));
-        if (model.shards === 1 || body.ids) return { purged };
-        // Shards are purged in turn, so a later one may have gained a task as a result.
-        model.update();
-        const gone = select(params.queue, body).filter((task) => !model.shown(task));
-        return { purged: purged + purge(model, gone) };
+        return { purged: purged + purge(model, selectLater(params.queue, body)) };
       },
       "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {
         const { from, to } = body;
@@ -167,7 +179,13 @@ export const admin: Feature = (model) => {
       },
       "POST /tasks/change"({ body }: Call<Change>) {
         const { queue, ids, state } = body;
-        return change(select(queue, ids ? { ids } : state ? { states: [state] } : {}), body);
+        const selection = ids ? { ids } : state ? { states: [state] } : {};
+        const first = change(select(queue, selection), body);
+        const later = ["cancel", "delete"].includes(body.action)
+          ? selectLater(queue, selection)
+          : [];
+        const changed = Number(first["changed"]) + Number(change(later, body)["changed"]);
+        return later.length === 0 ? first : Number.isNaN(changed) ? {} : { changed };
       },
     },
   };

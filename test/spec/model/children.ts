@@ -146,7 +146,7 @@ export function heal(model: Model, task: Task, reopened?: TaskStep): void {
 export function reopenInParent(model: Model, child: Task): void {
   later(model, () => {
     const [parent, step] = parentOf(model, child) ?? [];
-    if (!parent || !step?.provisional) return;
+    if (!parent || !step?.provisional || isFinished(child)) return;
     if (refuses(parent, step) && !isFinished(parent)) return cancel(model, child);
     reopen(model, step);
     restartHandler(model, parent);

@@ -28,7 +28,10 @@ export const fairness: Feature = (model) => {
 
     checkDelivery(task, _delivery, { leftWaiting }) {
       // Between shards, fairness is a matter of time, which the liveness check bounds.
-      const rivals = model.shards === 1 ? leftWaiting.filter((other) => compete(task, other)) : [];
+      // A waiting claim takes the first task that appears, even if a better one follows at once.
+      const isRival = (other: Task) =>
+        compete(task, other) && !(other.step === model.step && task.step === model.step);
+      const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
       passed.delete(task.queue);
       for (const queue of model.queues.keys()) {
         const rival = rivals.find(

@@ -70,7 +70,8 @@ export const ordering: Feature = (model) => {
   function headScore(task: Task): number {
     const shown = model.shown(task);
     // It may have started before its queue became ordered.
-    if (shown?.state === "leased") return 1.5;
+    if (shown?.state === "waiting" || (shown?.state === "leased" && task.state === "leased"))
+      return 1;
     return shown?.state !== "delayed" ? 2 : shown.due === null ? 0 : 1;
   }
 
@@ -90,9 +91,7 @@ export const ordering: Feature = (model) => {
   }
 
   const blockersIn = (queue: string) =>
-    [...positions].filter((t) => t.queue === queue && blocks(t));
-
-  const keepsBlockedKey = (queue: string) => blockersIn(queue).some((one) => headOf(one) === one);
+    [...positions].filter((t) => t.queue === queue && blocks(t) && headOf(t) === t);
 
   return {
     routes: {
@@ -120,7 +119,7 @@ export const ordering: Feature = (model) => {
     forbidsSettings(changed, settings) {
       const next: SettingsOf = (queue) => (queue === changed ? settings : current(queue));
       if (model.tasks.some((task) => mayRun(task) && hasTwoOrders(task, next))) return true;
-      if (!settings.ordered && keepsBlockedKey(changed)) return true;
+      if (!settings.ordered && blockersIn(changed).length > 0) return true;
       if (model.shards === 1) return false;
       return (
         model.futureTasks().some((fields) => needsKeyHome(fields, next)) ||

@@ -123,7 +123,7 @@ export class Schedule {
 
   /** Returns whether a claim has leased the task in this step, which the model has yet to check. */
   private isDelivered(task: Task): boolean {
-    return (this.model.shown(task)?.attempts ?? 0) > task.attempts;
+    return task.state === "ready" && (this.model.shown(task)?.attempts ?? 0) > task.attempts;
   }
 
   /** Returns whether a waiting run starts now: when the product starts it, or should have. */

@@ -137,9 +137,18 @@ function updateSuspension(model: Model, task: Task): void {
 
 export const steps: Feature = (model) => ({
   routes: {
-    "POST /tasks/steps": (call: Call<{ items: Item[] }, { results?: ItemResult[] }>) => ({
-      results: call.body.items.map((one, i) => executeItem(model, one, call.response.results?.[i])),
-    }),
+    "POST /tasks/steps"({ body, response }: Call<{ items: Item[] }, { results?: ItemResult[] }>) {
+      const results = body.items.map((one, i) => executeItem(model, one, response.results?.[i]));
+      // The response waits for a child in another shard, which a later item may have canceled by then.
+      for (const [i, { op, taskId, name }] of model.shards > 1 ? body.items.entries() : []) {
+        const [own, shown] = [stepsOf(model.task(taskId)), response.results?.[i]?.step];
+        const step = op === "invoke" && shown?.state === "canceled" && own.named(name);
+        if (!step) continue;
+        model.update();
+        results[i] = { ...results[i], step: own.describe(step, shown) };
+      }
+      return { results };
+    },
     "GET /tasks/:id/steps"({ params, response }: Call<object, ItemResult>) {
       const task = model.task(params.id);
       if (task.state === "deleted") return { code: "not_found" };

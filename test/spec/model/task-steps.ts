@@ -147,7 +147,11 @@ class TaskSteps {
       if (step.kind === "child" || this.signalOf(step)) continue;
       step.overdueAt = model.now;
       if (step.kind === "run") step.until = undefined;
-      else finishStep(model, step, step.kind === "sleep" ? "completed" : "timed_out");
+      else {
+        finishStep(model, step, step.kind === "sleep" ? "completed" : "timed_out");
+        // A retry can reopen a wait whose time has passed.
+        step.finishedAt = Math.max(step.until, this.changedAt);
+      }
     }
   }
 

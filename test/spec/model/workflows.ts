@@ -84,7 +84,10 @@ function expectedResults({ after }: Member): object {
   const entries = after.map(({ from: { task, outcome } }) => {
     const contents =
       task.state === "deleted" ? { omitted: true, error: "PURGED" } : { result: task.result };
-    return [task.name, { taskId: task.id, state: outcome, omitted: undefined, ...contents }];
+    return [
+      task.name,
+      { taskId: task.id, state: outcome ?? task.state, omitted: undefined, ...contents },
+    ];
   });
   return Object.fromEntries(entries);
 }
