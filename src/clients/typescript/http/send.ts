@@ -230,7 +230,12 @@ export class HttpSender {
     const nowMs = this.effects.clock.monotonicMs();
     if (this.discovers && this.directory.view === null) await this.directory.refresh();
     if (this.discovers && this.directory.view !== null) {
-      return this.directory.isMember(origin, Math.min(endMs - nowMs, constants.clientConnectMs));
+      const { directory } = this;
+      const withinMs = Math.min(endMs - nowMs, constants.clientConnectMs);
+      const isMember = await directory.isMember(origin, withinMs);
+      // A restore gives the cluster a new id, which a later attempt must know.
+      if (!isMember && directory.ageMs >= constants.clientAvoidNodeMs) void directory.refresh();
+      return isMember;
     }
     const known = this.reached.get(origin);
     if (known !== undefined && nowMs - known.sinceMs < constants.clientMembersMs)

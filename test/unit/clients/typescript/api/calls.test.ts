@@ -188,6 +188,24 @@ test("an https client follows a redirect to plaintext over TLS", async (t) => {
   }
 });
 
+test("a client follows a redirect after a restore has changed the id of its cluster", async () => {
+  let clusterId = "before";
+  const send: NonNullable<sdk.ClientEffects["testServer"]>["send"] = async ({ path }) => {
+    const text = JSON.stringify({ clusterId, nodes: [{ http: "http://a" }, { http: "http://b" }] });
+    return { status: path === "/x" ? 307 : 200, headers: { location: "http://b/leader" }, text };
+  };
+  const effects = Object.assign(new ManualEffects(), { testServer: { send } as never });
+  const sender = new HttpSender(effects, ["http://a"], "", undefined, true);
+  await sender.directory.refresh();
+  clusterId = "after";
+  effects.advance(10_000);
+  const request = { method: "GET", path: "/x", endMs: Number.POSITIVE_INFINITY } as const;
+  await sender.attempt("http://a", request);
+  await nextIteration();
+  const result = await sender.attempt("http://a", request);
+  assert.equal(result.kind === "responded" && result.status, 200);
+});
+
 test("a worker that falls back to HTTP warns that prefetch has no effect", async () => {
   const { url } = await listen((_, response) => json(response, 401, {}));
   const warnings: string[] = [];
