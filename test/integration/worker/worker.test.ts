@@ -13,6 +13,7 @@ import {
   RetryTask,
   type Worker,
 } from "../../../src/clients/typescript/index.ts";
+import { FaultProxy } from "../fault-proxy.ts";
 import { freePorts, makeDirectory, type Server, startServer } from "../process.ts";
 
 const directory = makeDirectory();
@@ -177,6 +178,26 @@ for (const transport of ["grpc", "http"] as const) {
     });
   });
 }
+
+test("a worker that stops returns a task that is on its way over HTTP", async (t) => {
+  const proxy = new FaultProxy({ host: "127.0.0.1", port: Number(new URL(server.url).port) });
+  await proxy.start();
+  t.after(() => proxy.close());
+  const [direct, client] = [server.url, `http://127.0.0.1:${proxy.port}`].map((url) =>
+    createClient(url, { transport: "http" }),
+  ) as [Client, Client];
+  t.after(() => Promise.all([direct.close(), client.close()]));
+  const worker = client.createWorker({ queues: ["on-its-way"], handler: () => undefined });
+  await worker.start();
+  proxy.setLine({ delayMs: 1_500 }, "dialer");
+  const handle = await direct.tasks.enqueue("on-its-way", 1);
+  while ((await handle.get()).state === "ready");
+  proxy.setLine({}, "dialer");
+  await worker.stop();
+  const { state, attempts } = await handle.get();
+  // On a slow machine the task has arrived before the stop.
+  assert.match(`${state} ${attempts}`, /^(ready 0|completed 1)$/u);
+});
 
 test("invalid sets of tasks are rejected", () => {
   const client = createClient("http://127.0.0.1:1");

@@ -18,7 +18,7 @@ import { requestBatch } from "../http/batch.ts";
 import { jsonField } from "../http/json-source.ts";
 import type { HttpRequester, RequestSpec } from "../http/request.ts";
 import { isLeaderless } from "../retry.ts";
-import { realClock, realTimers } from "../system.ts";
+import { realTimers } from "../system.ts";
 import { Connector } from "./connector.ts";
 import {
   deliveryOf,
@@ -45,12 +45,8 @@ interface Session {
   readonly aborts: Set<AbortController>;
   /** The last pending request of each task, since its heartbeats and its result keep their order. */
   readonly lastRequests: Map<string, Promise<void>>;
-  /** The last claim. Its time is on the real clock. */
-  claim: {
-    readonly abort: AbortController;
-    readonly sentMs: number;
-    readonly done: Promise<void>;
-  } | null;
+  /** The last claim. */
+  claim: { readonly abort: AbortController; readonly done: Promise<void> } | null;
 }
 
 export class HttpTransport implements WorkerTransport {
@@ -121,26 +117,19 @@ export class HttpTransport implements WorkerTransport {
         if (this.session === session && !abort.signal.aborted) this.drop(asQuorumQError(thrown));
       },
     );
-    session.claim = { abort, done, sentMs: realClock.monotonicMs() };
+    session.claim = { abort, done };
   }
 
-  /** Polls until there are tasks. */
+  /** Polls until there are tasks, or the worker stops. */
   private async claim(count: number, signal: AbortSignal): Promise<readonly unknown[]> {
     const { http } = this;
-    const body = JSON.stringify({
-      ...this.settings,
-      count,
-      waitSeconds: constants.clientPollSeconds,
-    });
+    // A test server's time would stop at the end of each poll.
+    const { clientPollSeconds, clientClaimSeconds } = constants;
+    const waitSeconds = http.effects.testServer ? clientPollSeconds : clientClaimSeconds;
+    const body = JSON.stringify({ ...this.settings, count, waitSeconds });
     const path = "/v1/tasks/claim/bulk";
-    const spec = {
-      ...writing,
-      path,
-      body,
-      changes: false,
-      serverMs: constants.clientPollSeconds * 1000,
-    };
-    for (;;) {
+    const spec = { ...writing, path, body, changes: false, serverMs: waitSeconds * 1000 };
+    while (!this.isStopping) {
       const sentMs = http.clock.monotonicMs();
       const tasks = jsonField(await this.request(spec, signal), "tasks");
       if (Array.isArray(tasks) && tasks.length > 0) return tasks;
@@ -148,6 +137,7 @@ export class HttpTransport implements WorkerTransport {
       const leftMs = sentMs + constants.clientBackoffMs - http.clock.monotonicMs();
       if (leftMs > 0) await http.pause(leftMs, signal);
     }
+    return [];
   }
 
   /** Sends a request with few retries, so that an outage is reported soon. */
@@ -234,6 +224,8 @@ export class HttpTransport implements WorkerTransport {
       reportsNoLeader: true,
     };
     this.send([claim], async (signal) => {
+      // Otherwise the worker's own claim would take the task that it returns.
+      if (this.isStopping && !isHeartbeat) await this.session?.claim?.done;
       const response = await this.request(spec, signal).catch(rejectionOf);
       const failure = response instanceof QuorumQError ? response : undefined;
       if (isHeartbeat && failure?.code === "lease_lost") {
@@ -261,8 +253,6 @@ export class HttpTransport implements WorkerTransport {
     const abort = new AbortController();
     aborts.add(abort);
     const earlier = claims.flatMap(({ id }) => lastRequests.get(id) ?? []);
-    // Otherwise the worker's own claim would take the tasks that it returns.
-    if (this.isStopping && session.claim) earlier.push(session.claim.done);
     const done: Promise<void> = Promise.all(earlier)
       .then(() => request(abort.signal))
       .catch((thrown: unknown) => () => this.drop(asQuorumQError(thrown)))
@@ -292,11 +282,9 @@ export class HttpTransport implements WorkerTransport {
     this.isStopping = true;
     const claim = this.session?.claim;
     if (!claim) return;
-    // The node releases the tasks of a claim whose client has left, but not those of a response that
-    // is already on its way. That is likely only for a recent claim, which therefore may finish.
+    // An abort would lose the tasks of a response that is already on its way.
     const graceMs = this.http.effects.testServer ? 0 : constants.clientClaimGraceMs;
-    const leftMs = claim.sentMs + graceMs - realClock.monotonicMs();
-    const timer = realTimers.after(leftMs, () => claim.abort.abort());
+    const timer = realTimers.after(graceMs, () => claim.abort.abort());
     void claim.done.then(() => timer.cancel());
   }
 

@@ -145,8 +145,10 @@ export const clientConstants = {
   /** How often, and at which interval, a new worker checks whether others on its machine have died. */
   clientPredecessorChecks: 30,
   clientPredecessorCheckMs: 1_000,
-  /** How long a stopping worker lets an HTTP claim last before it aborts the request. */
-  clientClaimGraceMs: 100,
+  /** The duration of a worker's long poll over HTTP. A stopping worker waits for its end. */
+  clientClaimSeconds: 2,
+  /** How long a stopping worker waits for that before it aborts the request. */
+  clientClaimGraceMs: 3_000,
   /** The longest delay between the connection attempts of a stopping worker. */
   clientStopBackoffMsMax: 250,
   /**
