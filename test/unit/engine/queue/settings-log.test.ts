@@ -52,6 +52,7 @@ class Cluster {
       shardCount: 4,
       registry: moduleRegistry,
       leads: () => true,
+      shouldForward: () => false,
       withLeader: () => this.shards[0],
       reads: (shard: number) => ({
         barrier: async () => undefined,
