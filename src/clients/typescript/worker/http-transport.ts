@@ -224,8 +224,6 @@ export class HttpTransport implements WorkerTransport {
       reportsNoLeader: true,
     };
     this.send([claim], async (signal) => {
-      // Otherwise the worker's own claim would take the task that it returns.
-      if (this.isStopping && !isHeartbeat) await this.session?.claim?.done;
       const response = await this.request(spec, signal).catch(rejectionOf);
       const failure = response instanceof QuorumQError ? response : undefined;
       if (isHeartbeat && failure?.code === "lease_lost") {
@@ -253,6 +251,10 @@ export class HttpTransport implements WorkerTransport {
     const abort = new AbortController();
     aborts.add(abort);
     const earlier = claims.flatMap(({ id }) => lastRequests.get(id) ?? []);
+    // The worker's own claim may take a task that it returns, and return it again. Only with a test
+    // server does the claim end soon enough to be awaited.
+    if (this.isStopping && session.claim && this.http.effects.testServer)
+      earlier.push(session.claim.done);
     const done: Promise<void> = Promise.all(earlier)
       .then(() => request(abort.signal))
       .catch((thrown: unknown) => () => this.drop(asQuorumQError(thrown)))
