@@ -112,8 +112,11 @@ export const uniqueTasks: Feature = (model) => {
       return mayRetake(task) && rivals.every(({ id }) => id <= task.id) ? undefined : "never";
     },
 
-    refusesRetry: (task) =>
-      !task.isSuperseded && isHeldByOther(task) ? "idempotency_conflict" : undefined,
+    refusesRetry(task) {
+      // These refusals outlast the holder, and so come first.
+      if (task.isSuperseded || task.isDecided || task.isAbandoned) return undefined;
+      return isHeldByOther(task) ? "idempotency_conflict" : undefined;
+    },
 
     moved(task, _from, cause) {
       const own = cause === "retry" ? retakers.get(task) : undefined;
