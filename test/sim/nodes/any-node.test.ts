@@ -13,7 +13,7 @@ function withDrained(
   shards: number,
   script: (cluster: NodeCluster, drained: ClusterNode) => Promise<void>,
 ) {
-  const settings = { "storage.numShards": shards, replicas: 1 };
+  const settings = { "storage.numShards": shards, replicas: 1, routing: "forward" };
   return NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
     const drained = cluster.node("n1");
     await drained.call("POST /v1/admin/placement", { drain: "n1" });
@@ -58,7 +58,7 @@ test("a drained node serves every route", () =>
 
 for (const shards of [1, 2]) {
   test(`a node that leads none of ${shards} shards redirects a request, or completes it`, () => {
-    const settings = { "storage.numShards": shards, routing: "redirect" };
+    const settings = { "storage.numShards": shards };
     return NodeCluster.run({ nodes: 3, settings }, async (cluster) => {
       const leaders = (await cluster.untilSettled()).shards.map(({ leader }) => leader);
       const follower = cluster.nodes.find(({ id }) => !leaders.includes(id)) as ClusterNode;
@@ -70,7 +70,7 @@ for (const shards of [1, 2]) {
         ["PUT /v1/codeq/admin/topics/topic", { ...exampleTopicPolicy, maxConsumers: 2 }],
       ] as const;
       for (const [endpoint, body] of requests) {
-        const { status } = await follower.send(endpoint, body);
+        const { status } = await follower.send(endpoint, body, 0);
         assert.ok(status === 307 || status < 300, `${endpoint}: ${status}`);
         await leader.call(endpoint, body);
       }

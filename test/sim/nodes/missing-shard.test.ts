@@ -45,9 +45,13 @@ test("tasks that cannot be redirected together with a leaderless one are forward
   run(async (leader, lose) => {
     await lose(2);
     const create = (...own: number[]) =>
-      leader(0).send<{ results: { code?: string }[] }>("POST /v1/tasks/bulk", {
-        tasks: own.map(taskIn),
-      });
+      leader(0).send<{ results: { code?: string }[] }>(
+        "POST /v1/tasks/bulk",
+        {
+          tasks: own.map(taskIn),
+        },
+        0,
+      );
     assert.equal((await create(1)).status, 307);
     assert.equal((await create(2)).status, 503);
     const { results } = (await create(1, 2)).body;

@@ -36,6 +36,8 @@ export type NodeSettings = Readonly<Record<string, string | number | boolean>>;
 export interface NodeResponse<Body> {
   readonly status: number;
   readonly body: Body;
+  /** The node that has responded, after any redirects. */
+  readonly node: ClusterNode;
 }
 
 interface ClusterSetup extends Partial<Pick<NodeCluster, "settingsOf" | "seed">> {
@@ -113,7 +115,7 @@ export class ClusterNode {
       "raft.allowEven": true,
       "raft.heartbeatMs": 200,
       "raft.electionMs": 1200,
-      routing: "forward",
+      "peers.http": cluster.nodes.map((node) => `${node.id}=http://${node.id}:80`).join(),
       ...cluster.settings,
       ...cluster.settingsOf(id),
       ...own,
@@ -207,27 +209,37 @@ export class ClusterNode {
     this.stalledUntilUs = this.cluster.time.nowUs + ms * 1000;
   }
 
-  /** @param endpoint - a method and a path, such as `GET /v1/queues` */
+  /**
+   * @param endpoint - a method and a path, such as `GET /v1/queues`
+   * @param hops - the most redirects to follow
+   */
   async send<Body = Record<string, unknown>>(
     endpoint: string,
     body?: object,
+    hops = 3,
   ): Promise<NodeResponse<Body>> {
     const [method = "", path = ""] = endpoint.split(" ");
-    const { status, text } = await present(this.edge, "a running node").api.send({
+    const { status, headers, text } = await present(this.edge, "a running node").api.send({
       method,
       path,
       headers: { host: "localhost", ...(body && { "content-type": "application/json" }) },
       body: body && JSON.stringify(body),
       signal: new AbortController().signal,
     });
-    return { status, body: text === "" ? {} : JSON.parse(text) };
+    if (status === 307 && hops > 0) {
+      const leader = this.cluster.node(new URL(headers["location"] ?? "").hostname);
+      if (leader.isUp) return leader.send(endpoint, body, hops - 1);
+    }
+    return { status, body: text === "" ? {} : JSON.parse(text), node: this };
   }
 
   /** Like `send`, but fails unless the request succeeds. */
   async call<Body = Record<string, unknown>>(endpoint: string, body?: object): Promise<Body> {
     const response = await this.send<Body>(endpoint, body);
     if (response.status < 300) return response.body;
-    throw new Error(`${endpoint} on ${this.id}: ${JSON.stringify(response)}`);
+    throw new Error(
+      `${endpoint} on ${this.id}: ${response.status} ${JSON.stringify(response.body)}`,
+    );
   }
 
   placement(): Promise<PlacementReport> {

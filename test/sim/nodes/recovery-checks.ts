@@ -36,11 +36,11 @@ export async function attempt<Body>(
   node: ClusterNode,
   [endpoint, body]: readonly [string, object?],
   ms = 1_000,
-): Promise<Body | null> {
+): Promise<(Body & { readonly responder: ClusterNode }) | null> {
   if (!node.isUp) return null;
   const response = await Promise.race([node.send<Body>(endpoint, body), cluster.sleep(ms)]);
   assert.notEqual(response?.status, 500, endpoint);
-  return response && response.status < 300 ? response.body : null;
+  return response && response.status < 300 ? { ...response.body, responder: response.node } : null;
 }
 
 /** Polls for at most a virtual minute. */
@@ -154,7 +154,13 @@ export class RecoveryLoad {
       const sentMs = nowMs(cluster);
       const body = { queue: "load", payload: i, idempotencyKey: `${node.id}-${i}` };
       const created = await attempt<{ id: string }>(cluster, node, ["POST /v1/tasks", body], 100);
-      if (created) this.writes.push({ id: created.id, node, sentMs, ackedMs: nowMs(cluster) });
+      if (created)
+        this.writes.push({
+          id: created.id,
+          node: created.responder,
+          sentMs,
+          ackedMs: nowMs(cluster),
+        });
       if (i % 4 === 0) await this.claim(node);
       await cluster.sleep(random.around(150));
     }
@@ -168,9 +174,16 @@ export class RecoveryLoad {
       { queues: ["load"], count: 4, leaseSeconds: 600 },
     ] as const;
     type Claimed = { tasks?: { id: string; leaseToken: string }[] };
-    const { tasks = [] } = (await attempt<Claimed>(cluster, node, request, 100)) ?? {};
+    const { tasks = [], responder = node } =
+      (await attempt<Claimed>(cluster, node, request, 100)) ?? {};
     for (const { id, leaseToken } of tasks)
-      this.grants.push({ id, node, sentMs, ackedMs: nowMs(cluster), token: Number(leaseToken) });
+      this.grants.push({
+        id,
+        node: responder,
+        sentMs,
+        ackedMs: nowMs(cluster),
+        token: Number(leaseToken),
+      });
   }
 
   /**
