@@ -7,7 +7,7 @@ import type {
   QueueSettingsRecord,
   RetryTasksRequest,
 } from "../../common/api/generated/types.ts";
-import { usageError } from "../exit-codes.ts";
+import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { appendList, parseCount, parseQueue } from "../flags.ts";
 import { valueCell } from "../output.ts";
 import { createProgress } from "../progress.ts";
@@ -131,7 +131,7 @@ type QueueAction<Flags> = (
   queue: string,
   flags: Flags,
   fairnessKey: string,
-) => Promise<void>;
+) => Promise<void> | Promise<number>;
 
 async function printQueue(session: CliSession, queue: string): Promise<void> {
   const record = await (await session.viewClient()).queues.get(queue);
@@ -190,13 +190,16 @@ async function skip(session: CliSession, queue: string, _: object, fairnessKey: 
 /** Maximum tasks per request. */
 const sliceTasks = 100_000;
 
-/** Repeats a retry or purge until no matching task is left, with a progress bar. */
+/**
+ * Repeats a retry or purge until no matching task is left, with a progress bar.
+ * @returns 0, or 5 if all selected tasks were rejected
+ */
 async function runBulkAction(
   session: CliSession,
   verb: "retry" | "purge",
   queue: string,
   flags: QueueFlags,
-): Promise<void> {
+): Promise<number> {
   const selection: PurgeQueueRequest & Pick<RetryTasksRequest, "to"> = queueFlags[verb].read(flags);
   const { states = [], failureReason, to } = selection;
   const limit =
@@ -241,6 +244,7 @@ async function runBulkAction(
   session.output.print({ queue, [name]: count, rejected, reason }, () => [
     `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
   ]);
+  return count === 0 && rejected ? cliExitCodes.conflict : cliExitCodes.ok;
 }
 
 /** Retries the tasks of one group of `task errors`. */
@@ -261,7 +265,7 @@ async function retryErrorGroup(
   }
   const reason =
     retried === 0
-      ? `${queue} has no such tasks that can run again; see quorumq task errors`
+      ? `${queue} has no such tasks that can run again; see quorumq task errors, and quorumq task retry <id> for a reason`
       : undefined;
   session.output.print({ queue, retried, reason }, () => [
     `${retried} retried${reason === undefined ? "" : `: ${reason}`}`,

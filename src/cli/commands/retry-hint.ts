@@ -14,10 +14,9 @@ import type { TaskState } from "../../common/base/task/state.ts";
 const stateMs = 2000;
 
 /** Returns the command that retries a task; undefined if it is unfinished or completed. */
-export function retryCommand({ id, queue, state }: TaskRecord): string | undefined {
+export function retryCommand({ id, state }: TaskRecord): string | undefined {
   if (state !== "failed" && state !== "canceled" && state !== "expired") return undefined;
-  const which = state === "failed" ? "" : ` --state ${state}`;
-  return `quorumq queue retry ${queue} --id ${id}${which}`;
+  return `quorumq task retry ${id}`;
 }
 
 /** Describes the existing task that a repeated idempotency key returned. */
@@ -40,8 +39,7 @@ export async function describeDuplicate(
 /** Explains the `rejected` count of a retry; undefined if no task was rejected. */
 export function explainRejected(rejected: number | undefined): string | undefined {
   if (rejected === undefined) return undefined;
-  const why = "the workflow was canceled or has expired, or a task that they depend on has failed";
-  return `${rejected} rejected because ${why} (see quorumq workflow retry), or another task holds their unique key or has superseded them, or the queue is ordered and they are outside their key's home shard`;
+  return `${rejected} rejected, for example after a compensation; quorumq task retry <id> gives the reason`;
 }
 
 /** Explains why a retry matched no task. */

@@ -34,7 +34,7 @@ describe("a finished task", () => {
     await run(["work", "invoice", "-n", "1", "--exec", "exit 100"]);
     const failed = await run(create);
     assert.equal(failed.stdout, id);
-    const again = `quorumq queue retry invoice --id ${id}`;
+    const again = `quorumq task retry ${id}`;
     assert.equal(failed.stderr, `already exists (failed); to retry it: ${again}`);
     const json = JSON.parse((await run(["--json", ...create])).stdout) as object;
     assert.deepEqual(json, { id, queue: "invoice", duplicate: true, state: "failed" });
@@ -62,7 +62,7 @@ describe("a finished task", () => {
     assert.equal((await retry("--state", "completed")).code, 64);
     assert.equal((await retry("--failure-reason", "permanent")).stdout, "2 retried");
     const one = await run(["queue", "retry", "mixed", "--id", canceled]);
-    assert.match(one.stdout, /^0 retried: .* is canceled; to retry it: .*--state canceled$/);
+    assert.match(one.stdout, /^0 retried: .* is canceled; to retry it: quorumq task retry \S+$/);
     const wrong = await run(["queue", "retry", "mixd"]);
     assert.equal(wrong.stdout, "0 retried: mixd has no matching failed tasks");
     const elsewhere = await run(["queue", "retry", "other", "--id", canceled]);
