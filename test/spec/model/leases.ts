@@ -10,6 +10,7 @@ import {
   type TaskFields,
   toMs,
 } from "./task.ts";
+import { refuses, stepsOf } from "./task-steps.ts";
 
 /** A sequence does not know the tokens, so it names a lease by its position. */
 export interface Holder {
@@ -54,6 +55,10 @@ export function checkBackoff({ name }: Task, chosen: number, [min, max]: [number
 
 function fail(model: Model, task: Task, cause: Cause, reason: FailureReason): void {
   task.failureReason = reason;
+  const step = stepsOf(task).steps.find((one) => one.isCause && !refuses(task, one));
+  const isReported = cause === "fail" || cause === "nack";
+  if (isReported && step?.attempts && task.attempts >= task.maxAttempts)
+    task.attempts = Math.min(step.attempts, task.maxAttempts);
   model.end(task, cause, "failed");
 }
 

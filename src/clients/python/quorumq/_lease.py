@@ -372,10 +372,12 @@ class Lease:
         if (error := settlement.error) is not None:
             task = self.task
             is_final = settlement.route == "result" or task.attempts >= task.max_attempts
+            # If a step has failed the task, the attempts of the task say nothing.
+            attempt = f"in attempt {task.attempts} of {task.max_attempts}"
             logger.log(
                 logging.ERROR if is_final else logging.WARNING,
-                "%s failed %sin attempt %d of %d",
-                *(self._name, "permanently " if is_final else "", task.attempts, task.max_attempts),
+                "%s failed %s",
+                *(self._name, "permanently" if is_final else attempt),
                 exc_info=error,
                 extra=self._extra,
             )

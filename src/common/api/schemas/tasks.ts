@@ -213,7 +213,7 @@ export const exceptionSchema = namedObject(
 );
 
 export const attemptSchema = namedObject("Attempt", {
-  number: apiField.count("Number of the attempt, starting at 1"),
+  number: apiField.count("Number of the attempt, or of the failed step's, starting at 1"),
   workerId: apiField.string("The worker that held the lease"),
   startedAt: apiField.time("When the task was claimed"),
   finishedAt: apiField.time("When the attempt finished"),
@@ -240,7 +240,9 @@ export const taskSchema = namedObject(
     priority: apiField.integer("Higher priorities are claimed first", { minimum: 0, maximum: 9 }),
     state: apiField.oneOf(taskStates, "Lifecycle state"),
     failureReason: Optional(failureReasonField),
-    attempts: apiField.count("Number of attempts so far"),
+    attempts: apiField.count(
+      "Number of attempts so far; if a step has failed the task, those of that step",
+    ),
     maxAttempts: Type.Integer({ minimum: 1, description: "Maximum number of attempts" }),
     workerId: Optional(apiField.string("The worker that last claimed the task")),
     leaseUntil: Optional(apiField.time("When the lease expires")),

@@ -18,7 +18,7 @@ import { effectiveSettings } from "../rules.ts";
 import { col, failureReason, type TaskBlock, taskState } from "../state/block.ts";
 import { resultKey, type State } from "../state/state.ts";
 import { hasAttempts, logKey, recordAttempt } from "../state/task-history.ts";
-import { type MoveOptions, operations, Transition } from "../transition.ts";
+import { type MoveOptions, type Operation, operations, Transition } from "../transition.ts";
 import { reportProgress } from "./progress.ts";
 import { readResultRow, SettleGroupReader, SettleGroupWriter } from "./settle-groups.ts";
 import { prefetchBlock } from "./task-refs.ts";
@@ -326,7 +326,7 @@ class GroupSettler {
       case settleOps.complete:
       case settleOps.fail:
         this.storeResult(offset, index, reader.resultFrom >= 0 || reader.errorFrom >= 0);
-        if (op === settleOps.fail) transition.move(operations.fail, offset, taskState.failed);
+        if (op === settleOps.fail) this.fail(operations.fail, offset);
         else transition.move(operations.complete, offset, taskState.completed);
         result.times[item] = state.wallMs;
         return;
@@ -349,6 +349,15 @@ class GroupSettler {
     }
   }
 
+  /** A step that fails its task has forfeited the task's attempts. The task then shows those of the step. */
+  private fail(operation: Operation, offset: number): void {
+    const { block, state } = this;
+    const attempts = state.attachmentsOf(block, offset)?.causeOf(block, offset)?.attempt;
+    if (attempts)
+      block.set(col.ATTEMPTS, offset, Math.min(attempts, block.get(col.MAX_ATTEMPTS, offset)));
+    this.transition.move(operation, offset, taskState.failed);
+  }
+
   private markRenewed(offset: number): void {
     const { block, state } = this;
     state.setOptional(block, col.RENEWED_TOKEN, offset, block.get(col.TOKEN, offset));
@@ -366,7 +375,7 @@ class GroupSettler {
       return;
     }
     if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
-      transition.move(operations.nack, offset, taskState.failed);
+      this.fail(operations.nack, offset);
       result.endings[item] = settleEndings.failed;
       return;
     }

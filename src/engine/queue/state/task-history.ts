@@ -187,7 +187,7 @@ interface AttemptDetails {
   readonly step?: FailedStep | null | undefined;
 }
 
-/** Records the outcome of a leased task's current attempt. */
+/** Records the outcome of a leased task's current attempt. One that ends with a step's error gets the step's number. */
 export function recordAttempt(
   state: State,
   block: TaskBlock,
@@ -198,7 +198,7 @@ export function recordAttempt(
 ): void {
   const written = recordedAttempts(block, offset);
   const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
-  out.varint(block.get(col.ATTEMPTS, offset));
+  out.varint(step?.attempt || block.get(col.ATTEMPTS, offset));
   out.u8(attemptOutcomes.indexOf(outcome));
   out.u48(block.get(col.UPDATED, offset));
   out.u48(state.counters.timeMs);

@@ -68,6 +68,17 @@ describe("sagas", () => {
     assert.deepEqual(effects, ["car", "hotel", "cancel hotel", "cancel car"]);
   });
 
+  test("a task that a step has failed shows the attempts of that step", async (t) => {
+    const { advance, handle, client } = await startTask(t, ({ step }) =>
+      step.run("charge", ({ attempt }) => {
+        throw attempt < 3 ? new Error("down") : new FailTask("declined");
+      }),
+    );
+    await advance("1m");
+    const { attempts, attemptHistory } = await client.tasks.get(handle.id);
+    assert.deepEqual([attempts, attemptHistory?.map(({ number }) => number)], [3, [1, 2, 3]]);
+  });
+
   test("a retry continues a compensation that has failed", async (t) => {
     const { effects, call, outages } = services({ flight: always, "cancel car": always });
     const { advance, handle, client } = await startTask(t, book(call));
