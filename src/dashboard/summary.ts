@@ -117,6 +117,7 @@ async function readCluster(stop: AbortSignal): Promise<OverviewJson> {
     failedPerSecond: 0,
     completed: 0,
     failed: 0,
+    canceled: 0,
     oldest: null,
     problems,
     nodes,

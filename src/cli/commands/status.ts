@@ -114,10 +114,10 @@ const recheckMs = 1000;
 async function queryWork({ cluster }: Client) {
   const overview = await cluster.getOverview().catch(() => undefined);
   if (overview === undefined) return undefined;
-  const { ready, delayed, waiting, leased, completed, failed } = overview;
+  const { ready, delayed, waiting, leased, completed, failed, canceled } = overview;
   const problems = overview.problems.filter((problem) => problem.startsWith("queue "));
   const usage = await cluster.getUsage().catch(() => undefined);
-  const tasks = { ready, delayed, waiting, leased, completed, failed };
+  const tasks = { ready, delayed, waiting, leased, completed, failed, canceled };
   return { tasks, usage, problems, missingShards: overview.missingShards };
 }
 

@@ -124,7 +124,7 @@ test("work --exec reports the exit code and standard error, which the counts and
   assert.match(await run("task errors -q exec -s failed"), /CommandError: last/u);
   assert.match(
     await run("queue get exec"),
-    /COMPLETED +FAILED +OLDEST.*\nexec +0 +0 +0 +0 +1 +2 /u,
+    /COMPLETED +FAILED +CANCELED +OLDEST.*\nexec +0 +0 +0 +0 +1 +2 /u,
   );
   const status = await runInProcess("status", { env: reaching(server) });
   assert.match(status.stdout, /^tasks: .* 1 completed, \d+ failed$/mu);

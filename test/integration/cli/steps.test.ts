@@ -32,6 +32,29 @@ async function run(line: string, expected = 0, stdin = ""): Promise<string> {
 
 const json = async (line: string) => JSON.parse(await run(`${line} --json`));
 
+test("a refused retry fails and leads to its reason, and canceled tasks are counted", async () => {
+  const worker = client.createWorker({
+    queues: ["undone"],
+    handler: async (_, { step }) => {
+      await step
+        .run("ship", () => Promise.reject(new FailTask("no")))
+        .catch(async (error) => {
+          await step.cleanup.run("refund", () => null);
+          throw error;
+        });
+    },
+  });
+  await worker.start();
+  const id = (await run("enqueue undone 1")).trim();
+  await run(`task result ${id} --wait 30s`, 1);
+  await worker.stop();
+  assert.match(await run("queue retry undone", 5), /^0 retried: 1 rejected.* task retry <id>/u);
+  assert.match(await run(`task retry ${id}`, 5), /compensation/u);
+  await run(`task cancel ${(await run("enqueue undone 2")).trim()}`);
+  assertHas(await json("queue get undone"), { failed: 1, canceled: 1 });
+  assert.match(await run("status"), /1 failed, 1 canceled/u);
+});
+
 test("an operator sees what a task waits for, signals it, and retries it from a step", async () => {
   const calls: string[] = [];
   const worker = client.createWorker({

@@ -18,6 +18,7 @@ const queue: QueueJson = {
   settledPerSecond: 0,
   completed: 0,
   failed: 0,
+  canceled: 0,
   completedPerSecond: 0,
   failedPerSecond: 0,
 };

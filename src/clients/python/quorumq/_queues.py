@@ -23,6 +23,7 @@ class Queue:
     leased: int
     completed: int
     failed: int
+    canceled: int
     created_per_second: float
     completed_per_second: float
     failed_per_second: float

@@ -181,16 +181,19 @@ export interface QueueOutcomes extends RecentAttempts {
   /** The retained tasks in these states. */
   readonly completed: number;
   readonly failed: number;
+  /** Includes those that have expired. */
+  readonly canceled: number;
   readonly completedPerSecond: number;
   /** Failed attempts, including those that are retried. */
   readonly failedPerSecond: number;
 }
 
 export function outcomesOf({ state }: ShardData, queue: Queue, nowMs: number): QueueOutcomes {
-  const { completed, failed } = queue;
+  const { completed, failed, ended } = queue;
+  const canceled = ended - completed;
   const { completedPerSecond, failedPerSecond } = state.rates.of(queue.id, nowMs);
   const { failures = 0, successes = 0 } = state.activities.find(queue)?.recentAttempts(nowMs) ?? {};
-  return { completed, failed, completedPerSecond, failedPerSecond, failures, successes };
+  return { completed, failed, canceled, completedPerSecond, failedPerSecond, failures, successes };
 }
 
 /** Sums the named properties of several objects. Absent ones count as 0. */
@@ -206,6 +209,7 @@ export function sumFields<Name extends string>(
 export const outcomeNames = [
   "completed",
   "failed",
+  "canceled",
   "completedPerSecond",
   "failedPerSecond",
 ] as const;

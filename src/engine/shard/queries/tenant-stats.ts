@@ -45,6 +45,7 @@ export interface TenantTotals {
   /** As in `QueueOutcomes`. */
   readonly completed: number;
   readonly failed: number;
+  readonly canceled: number;
   readonly completedPerSecond: number;
   readonly failedPerSecond: number;
   /** Up to ten queues whose tasks mostly fail in the shard (failing-queues.ts). */
@@ -117,6 +118,7 @@ class Sums {
   private readonly outcomes = {
     completed: 0,
     failed: 0,
+    canceled: 0,
     completedPerSecond: 0,
     failedPerSecond: 0,
   };

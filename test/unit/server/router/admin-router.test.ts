@@ -278,6 +278,7 @@ describe("queues", () => {
       failed: 0,
       createdPerSecond: 0,
       settledPerSecond: 0,
+      canceled: 0,
       completedPerSecond: 0,
       failedPerSecond: 0,
     });

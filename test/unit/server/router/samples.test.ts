@@ -39,7 +39,7 @@ before(async () => {
     if (quiet.has(tenant)) return Promise.resolve(nothing);
     const sums = { queues: 1, paused: 0, ready: 5, delayed: 0, waiting: 0, leased: 0, failed: 1 };
     const none = { oldest: null, failing: [], unserved: [] };
-    const outcomes = { completed: 0, completedPerSecond: 0, failedPerSecond: 0 };
+    const outcomes = { completed: 0, canceled: 0, completedPerSecond: 0, failedPerSecond: 0 };
     const rates = { createdPerSecond: 1, settledPerSecond: 2 };
     return Promise.resolve({ ...sums, ...none, ...outcomes, ...rates, mostlyFailing: [] });
   };

@@ -132,6 +132,7 @@ describe("GET /queues", () => {
       oldestReadyAgeMs: 5,
       openKeyBreakers: [],
       blockedKeys: [],
+      canceled: 0,
       completedPerSecond: 0.25,
       failedPerSecond: 0,
       createdPerSecond: 0.5,

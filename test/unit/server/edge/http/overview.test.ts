@@ -25,6 +25,7 @@ test("the overview reports problems, the backlog and the most failing queues", a
     leased: 5,
     completed: 0,
     failed: 0,
+    canceled: 0,
     completedPerSecond: 0,
     failedPerSecond: 0,
     createdPerSecond: 7.5,

@@ -124,6 +124,7 @@ export function queueView(queue: string, more: Partial<QueueView> = {}): QueueVi
     settledPerSecond: 0.25,
     completed: 6,
     failed: 7,
+    canceled: 0,
     completedPerSecond: 0.25,
     failedPerSecond: 0,
     ...more,

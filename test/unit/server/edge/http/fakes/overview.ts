@@ -28,6 +28,7 @@ export const fakeOverview: OverviewReader = {
         settledPerSecond: 8,
         completed: 0,
         failed: 0,
+        canceled: 0,
         completedPerSecond: 0,
         failedPerSecond: 0,
         mostlyFailing: [],
