@@ -28,8 +28,9 @@ export interface RetryGuard<S> {
   /**
    * Evaluates the tasks of a command together, because rerunning one may allow another to run.
    * @param groups - without the tasks that the guards of earlier modules have rejected
+   * @param isForced - whether to disregard `dependentOf`
    */
-  veto(state: S, groups: readonly TaskGroup[]): Veto;
+  veto(state: S, groups: readonly TaskGroup[], isForced?: boolean): Veto;
   /**
    * Like `veto`, but reads the store and changes nothing, so that the leader need not find quota for
    * tasks that will be rejected. If it is absent, all tasks need quota.
@@ -37,6 +38,8 @@ export interface RetryGuard<S> {
   predict?(state: S, store: StoreReader, groups: readonly TaskGroup[]): Veto;
   /** Returns the task that holds the key which a rejected task needs, if that is so. */
   holderOf?(state: S, task: TaskPlace): TaskPlace | null;
+  /** Returns a task that still needs the result which a retry would discard, if there is one. */
+  dependentOf?(state: S, task: TaskPlace): TaskPlace | null;
   /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */
   defers(block: TaskBlock): boolean;
 }

@@ -781,17 +781,19 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
  * Reruns finished tasks, except those that a guard refuses. The tasks of a group become ready
  * together, unless a guard defers them. The tasks of an ordered key take their positions in the
  * order of their creation. No task may be given twice.
+ * @param isForced - see `RetryGuard.veto`
  * @returns for each group, the number of its tasks that were rejected
  */
 export function retryTasks(
   state: State,
   groups: readonly TaskGroup[],
   options: MoveOptions | null = null,
+  isForced = false,
 ): number[] {
   const { guards } = state;
   let allowed = groups;
   for (const guard of guards) {
-    const veto = guard.veto(state, allowed);
+    const veto = guard.veto(state, allowed, isForced);
     allowed = allowed.map(({ block, offsets }) => {
       return { block, offsets: offsets.filter((offset) => !veto(block, offset)) };
     });

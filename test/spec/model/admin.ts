@@ -56,11 +56,12 @@ export function startOver(model: Model, task: Task, due: number | null): void {
 }
 
 /** Reruns finished tasks, which the rules judge together. Returns how many they allow. */
-export function rerun(model: Model, tasks: readonly Task[]): number {
+export function rerun(model: Model, tasks: readonly Task[], force = false): number {
   // ordering.md: they take their positions in the order of their creation.
   const selected = model.tasks
     .filter((task) => tasks.includes(task))
-    .filter((task) => !model.rules.some((one) => one.excludes?.(task)));
+    .filter((task) => !model.rules.some((one) => one.excludes?.(task)))
+    .filter((task) => force || !model.rules.some((one) => one.needsResultOf?.(task)));
   const verdicts = selected.map((task) => model.rules.map((one) => one.reruns?.(task, selected)));
   return selected.filter((task, i) => {
     if (verdicts[i]?.includes("never")) return false;
@@ -70,8 +71,8 @@ export function rerun(model: Model, tasks: readonly Task[]): number {
 }
 
 /** Reruns one finished task. Returns the error if the rules do not allow it. */
-export function rerunOne(model: Model, task: Task): Expected | undefined {
-  if (rerun(model, [task]) > 0) return undefined;
+export function rerunOne(model: Model, task: Task, force = false): Expected | undefined {
+  if (rerun(model, [task], force) > 0) return undefined;
   const [code] = model.rules.flatMap((rules) => rules.refusesRetry?.(task) ?? []);
   return { code: code ?? "precondition_failed" };
 }

@@ -84,6 +84,8 @@ interface Rules {
   defersEnd?(task: Task, cause: Cause, state: Ending["state"]): boolean;
   /** Returns whether a retry leaves a task out, before it judges the others. */
   excludes?(task: Task): boolean;
+  /** Returns whether another task needs the result, so that only a forced retry discards it. */
+  needsResultOf?(task: Task): boolean;
   /** Returns how a retry treats a task, unless it simply makes the task ready. */
   reruns?(task: Task, selected: readonly Task[]): "never" | "afterOtherTasks" | undefined;
   /** Returns the error code of a rejected retry of one task, unless it is `precondition_failed`. */

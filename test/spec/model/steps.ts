@@ -67,8 +67,8 @@ interface Retry {
 function retryFinished(model: Model, task: Task, force = false): Expected {
   if (task.state === "deleted") return { code: "not_found" };
   if (!isFinished(task)) return { code: "precondition_failed" };
-  if (!force || task.state === "completed") return rerunOne(model, task) ?? { id: task.id };
-  const refusal = rerunKeepingSteps(model, task);
+  if (!force || task.state === "completed") return rerunOne(model, task, force) ?? { id: task.id };
+  const refusal = rerunKeepingSteps(model, task, force);
   if (refusal) return refusal;
   stepsOf(task).drop(
     (step) => step.state === "retrying" || (hasFailed(step) && !reopen(model, step)),
@@ -88,13 +88,13 @@ function restart(model: Model, task: Task): Expected {
 }
 
 /** Unlike a plain retry, one from a step keeps all earlier steps, and ignores what they have decided. */
-function rerunKeepingSteps(model: Model, task: Task): Expected | undefined {
+function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | undefined {
   const own = stepsOf(task);
   const { ending, isDecided, isAbandoned } = task;
   const [, step] = parentOf(model, task) ?? [];
   replaceSteps(task);
   Object.assign(task, { ending: null, isDecided: false, isAbandoned: false });
-  const refusal = rerunOne(model, task);
+  const refusal = rerunOne(model, task, force);
   replaceSteps(task, own);
   if (step) step.isUnlinked = false;
   if (refusal) Object.assign(task, { ending, isDecided, isAbandoned });
@@ -108,7 +108,7 @@ function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Re
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
   if (task.state === "deleted" || !first) return { code: "not_found" };
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
-  const refusal = isFinished(task) ? rerunKeepingSteps(model, task) : undefined;
+  const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const later = own.steps.slice(own.steps.indexOf(first));

@@ -2,7 +2,15 @@
 import { matches } from "../protocol.ts";
 import { isRetriable, startOver } from "./admin.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
-import { isFinished, isUnfinished, isWaiting, type Task, type TaskFields } from "./task.ts";
+import {
+  isEnding,
+  isFinished,
+  isUnfinished,
+  isWaiting,
+  type Task,
+  type TaskFields,
+} from "./task.ts";
+import { stepsOf } from "./task-steps.ts";
 import { type Member, Workflow, type WorkflowTimes } from "./workflow-graph.ts";
 
 interface StepFields extends TaskFields {
@@ -80,14 +88,17 @@ function describe(model: Model, { members }: Workflow): object[] {
   }));
 }
 
-function expectedResults({ after }: Member): object {
+const hasBegun = (task: Task) =>
+  isUnfinished(task) && (task.state === "leased" || isEnding(task) || stepsOf(task).isOpened);
+
+function expectedResults({ task: successor, after }: Member): object {
   const entries = after.map(({ from: { task, outcome } }) => {
+    // Only a cleanup meets an unfinished predecessor: one that was retried by force, after a failure,
+    // or while the successor was finished.
+    const state = outcome ?? (isEnding(successor) ? task.state : "finished");
     const contents =
       task.state === "deleted" ? { omitted: true, error: "PURGED" } : { result: task.result };
-    return [
-      task.name,
-      { taskId: task.id, state: outcome ?? task.state, omitted: undefined, ...contents },
-    ];
+    return [task.name, { taskId: task.id, state, omitted: undefined, ...contents }];
   });
   return Object.fromEntries(entries);
 }
@@ -162,6 +173,14 @@ export const workflows: Feature = (model) => {
       const found = find(task);
       if (found) found.member.isRevivable = false;
       if (task.ending) task.ending.isRevivable = false;
+    },
+
+    needsResultOf(task) {
+      const { workflow, member } = find(task) ?? {};
+      if (!workflow || task.state !== "completed") return false;
+      return workflow.members.some(
+        (one) => hasBegun(one.task) && one.after.some(({ from }) => from === member),
+      );
     },
 
     reruns(task, selected) {

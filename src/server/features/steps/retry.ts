@@ -1,5 +1,6 @@
 /** The retry of one task, which can also drop steps, or reopen those that it has acted on. */
 import { QueueError } from "../../../common/base/errors.ts";
+import { formatTaskId } from "../../../common/base/task/id.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import {
@@ -34,11 +35,14 @@ export interface RetryOptions {
   readonly name: string;
   /** Whether the signals of the dropped steps are dropped too, instead of being read again. */
   readonly discardsSignals: boolean;
-  /** Whether failures are reopened even if the task or its parent has acted on them. */
+  /**
+   * Whether failures are reopened even if the task or its parent has acted on them, and a result is
+   * discarded even if another task needs it.
+   */
   readonly isForced: boolean;
 }
 
-function rejectionOf(state: State, task: TaskPlace, flags: number): QueueError {
+function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
   if (flags & unretriableFlags) {
     const who = flags & stepFlags.isDecided ? "the task" : "the task's parent";
     const text =
@@ -50,6 +54,12 @@ function rejectionOf(state: State, task: TaskPlace, flags: number): QueueError {
   if (heldBy !== null) {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
     return new QueueError("idempotency_conflict", text);
+  }
+  const [dependent] = state.guards.flatMap((guard) => guard.dependentOf?.(state, task) ?? []);
+  if (dependent && !isForced) {
+    const id = formatTaskId(dependent.block.idOf(dependent.offset, state.home));
+    const text = `the successor ${id} has begun with the task's result: retry when it has finished`;
+    return new QueueError("precondition_failed", text);
   }
   const text = "the task's workflow, unique key or ordered key does not allow it to run again";
   return new QueueError("precondition_failed", text);
@@ -64,20 +74,21 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
     const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;
     return new QueueError("precondition_failed", message);
   }
-  if (options.isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
-    return retryKeepingSteps(state, task) ?? reopenAll(state, task);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
-  return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset));
+  const { isForced } = options;
+  if (isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
+    return retryKeepingSteps(state, task, isForced) ?? reopenAll(state, task);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, isForced);
+  return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset), isForced);
 }
 
 /** Hides the steps from `retryTasks`, which would refuse the task, or drop all of a completed one. */
-function retryKeepingSteps(state: State, task: TaskPlace): QueueError | null {
+function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): QueueError | null {
   const { block, offset } = task;
   const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
   setStepColumns(state, block, offset, 0, 0);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }]);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, isForced);
   setStepColumns(state, block, offset, flags, number);
-  if (refused !== 0) return rejectionOf(state, task, 0);
+  if (refused !== 0) return rejectionOf(state, task, 0, isForced);
   notifyParents(state, task, "retried");
   return null;
 }
@@ -130,7 +141,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
       "retry without fromStep to continue the cleanup, or from an earlier step";
     return new QueueError("precondition_failed", text, { field: "fromStep" });
   }
-  const rejection = isFinished(current) ? retryKeepingSteps(state, task) : null;
+  const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
   if (rejection) return rejection;
   if (isDeferred(current) && !waitsForOwner(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);

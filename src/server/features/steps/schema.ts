@@ -153,7 +153,7 @@ export const retryTaskBody = strictObject({
   ),
   force: Optional(
     boolean(
-      "Whether the failed steps run again although the task or its parent has acted on the failure",
+      "Whether the failed steps run again although the task or its parent has acted on the failure, and a completed task although a successor needs its result",
     ),
   ),
 });

@@ -1,7 +1,8 @@
 /**
  * Decides which tasks of a workflow may run again. A task is rejected if its workflow was canceled,
- * has expired or is ending, or if it would be canceled again at once. Any other retried task waits, and the
- * workflow's follow-up (advance.ts) releases it when its dependencies are met.
+ * has expired or is ending, if it would be canceled again at once, or if a successor still needs its
+ * result. Any other retried task waits, and the workflow's follow-up (advance.ts) releases it when its
+ * dependencies are met.
  */
 import type { AttachmentSource } from "../../../engine/queue/attachments.ts";
 import type { RetryGuard, TaskGroup, Veto } from "../../../engine/queue/guard.ts";
@@ -9,6 +10,7 @@ import {
   cancelReasonOf,
   col,
   type TaskBlock,
+  type TaskPlace,
   taskState,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
@@ -22,13 +24,23 @@ export const workflowGuard: RetryGuard<State> = {
     const rows = ids.flatMap((id) => missingWorkflowRows(state, id));
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
   },
-  veto: (state, groups) => vetoOf(state, groups, (id) => loadWorkflow(state, id)),
+  veto: (state, groups, isForced) =>
+    vetoOf(state, groups, (id) => loadWorkflow(state, id), isForced),
   predict(state, store, groups) {
     const blocks: Blocks = {
       block: (key) => store.block(key),
       attachmentsOf: (block, offset) => state.attachmentsOf(block, offset),
     };
     return vetoOf(blocks, groups, (id) => readWorkflow(store, id));
+  },
+  dependentOf(state, { block, offset }) {
+    const id = workflowIdOf(block);
+    const flow = id === null ? null : loadWorkflow(state, id);
+    if (!flow || flow.ending !== null) return null;
+    const index = flow.members.findIndex(
+      (member) => member.offset === offset && flow.blocks[member.blockIndex]?.key === block.key,
+    );
+    return findDependent(state, flow, index);
   },
   defers: (block) => workflowIdOf(block) !== null,
 };
@@ -42,6 +54,7 @@ function vetoOf(
   blocks: Blocks,
   groups: readonly TaskGroup[],
   flowOf: (id: string) => Workflow | null,
+  isForced = false,
 ): Veto {
   const selected = new Map<string, Set<string>>();
   for (const { block, offsets } of groups) {
@@ -52,7 +65,7 @@ function vetoOf(
     selected.set(id, names);
   }
   const rejected = new Set(
-    [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names)),
+    [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names, isForced)),
   );
   return (block, offset) => rejected.size > 0 && rejected.has(taskName(block.key, offset));
 }
@@ -64,6 +77,7 @@ function findRefused(
   blocks: Blocks,
   flow: Workflow | null,
   selected: ReadonlySet<string>,
+  isForced: boolean,
 ): string[] {
   // `recover` may have dropped the workflow. Nothing would release its tasks.
   if (!flow || flow.ending !== null) return [...selected];
@@ -71,7 +85,30 @@ function findRefused(
   const nameOf = ({ blockIndex, offset }: WorkflowMember) =>
     taskName(flow.blocks[blockIndex]?.key ?? "", offset);
   const blocked = findBlocked(blocks, flow, (member) => selected.has(nameOf(member)));
-  return [...blocked].map(nameOf);
+  const needed = flow.members.filter(
+    (member, i) => !isForced && selected.has(nameOf(member)) && findDependent(blocks, flow, i),
+  );
+  return [...blocked, ...needed].map(nameOf);
+}
+
+/**
+ * Returns an unfinished successor that has begun with the result of a completed member. Its handler
+ * needs the same result to replay its steps, and to reach its cleanup. A leased one may be about to
+ * open its steps.
+ */
+function findDependent(blocks: Blocks, flow: Workflow, index: number): TaskPlace | null {
+  if (flow.members[index]?.outcome !== taskState.completed) return null;
+  for (const i of flow.next[index] ?? []) {
+    const { blockIndex, offset, outcome } = flow.members[i] as WorkflowMember;
+    const block = outcome === 0 ? blocks.block(flow.blocks[blockIndex]?.key ?? "") : null;
+    if (!block) continue;
+    const isLeased = block.get(col.STATE, offset) === taskState.leased;
+    const cleanup = blocks
+      .attachmentsOf(block, offset)
+      ?.cleanupOf(block, offset, taskState.canceled);
+    if (isLeased || (cleanup ?? "none") !== "none") return { block, offset };
+  }
+  return null;
 }
 
 /** Returns whether the workflow itself canceled the task, and so may revive it. */

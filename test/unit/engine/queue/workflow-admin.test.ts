@@ -150,8 +150,9 @@ describe("retry", () => {
   });
 
   test("a ready successor waits again, and a running one when it is handed back", async () => {
-    const flow = await start([...order(), step("mail", ["charge"])]);
-    await flow.work("charge");
+    const after = ["charge=run"];
+    const flow = await start([step("charge"), step("ship", after), step("mail", after)]);
+    await flow.work("charge", "nack");
     await flow.claim("mail");
     await flow.retry("charge");
     equal(flow.states, "active: ready waiting leased");

@@ -93,7 +93,10 @@ export class ModelWorkflow {
 
   /** Retries finished tasks. Returns how many of them run again. */
   retryTasks(selected: readonly ModelMember[]): number {
-    return this.state === "canceled" || this.state === "expired" ? 0 : this.rerun(selected);
+    if (this.state === "canceled" || this.state === "expired") return 0;
+    const running = this.tasks.filter(({ state }) => state === "leased");
+    const needed = running.flatMap(({ after }) => after.map(({ name }) => this.find(name)));
+    return this.rerun(selected.filter((one) => one.state !== "completed" || !needed.includes(one)));
   }
 
   /** Assumes that the selected and the cut tasks run again, then drops those that cannot. */

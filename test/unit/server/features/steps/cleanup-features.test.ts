@@ -314,7 +314,7 @@ describe("a workflow whose tasks clean up", () => {
     const first = await node.claim("a");
     await node.finish(first);
     const lease = await startAndSleep(node);
-    const retry = () => node.must("POST /tasks/:id/retry", first.id);
+    const retry = () => node.must("POST /tasks/:id/retry", first.id, { force: true });
     await retry();
     return { node, lease, retry };
   }
@@ -364,6 +364,38 @@ describe("a workflow whose tasks clean up", () => {
       await node.check();
     }
   });
+
+  for (const shards of [1, 4]) {
+    test(`keeps a result until the successor that has begun with it finishes, in ${shards} shards`, async () => {
+      const node = await StepNode.start(shards);
+      await node.must("POST /workflows", "", { id: "w", tasks: [member("a"), member("q", ["a"])] });
+      const first = await start(node, "a");
+      await node.finish(first, { state: "completed", result: 7 });
+      const lease = await node.claim();
+      async function assertRefused() {
+        for (const body of [{}, { fromStep: "rent" }]) {
+          const response = await node.send("POST /tasks/:id/retry", first.id, body);
+          assertHas(response, { code: "precondition_failed" });
+          assert.ok(JSON.stringify(response).includes(lease.id));
+        }
+        const bulk = await node.must("POST /queues/:queue/retry", "a", { states: ["completed"] });
+        assertHas(bulk, { retried: 0, rejected: 1 });
+      }
+      await assertRefused();
+      await node.op(lease, "open");
+      await node.op(lease, "save", "charge");
+      await node.sleep(lease, day);
+      await node.restart();
+      await assertRefused();
+      await cancel(node, lease);
+      await assertRefused();
+      const cleanup = await node.claim();
+      assertHas(Reflect.get(cleanup.results, "a"), { state: "completed", result: 7 });
+      await node.op(cleanup, "finish", undefined, { outcome: "cleaned_up" });
+      await node.must("POST /tasks/:id/retry", first.id);
+      await node.check();
+    });
+  }
 
   test("does not recall a cleanup when a predecessor runs again", async () => {
     const { node, lease } = await rerunPredecessor();
