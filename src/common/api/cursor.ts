@@ -26,7 +26,7 @@ export class Cursors {
   /**
    * Encrypts a position.
    * @param scope - the tenant, route and filter to which the position belongs
-   * @param position - 1 to 200 bytes
+   * @param position - 1 to 3,500 bytes
    */
   encode(scope: readonly string[], position: Uint8Array): string {
     const nonce = randomBytes(nonceBytes);
@@ -38,8 +38,8 @@ export class Cursors {
 
   /** Returns the position, or null if `text` is not a cursor of this scope. */
   decode(scope: readonly string[], text: string): Buffer | null {
-    // The longest position is the key of a value, with 1,024 bytes.
-    if (!/^[A-Za-z0-9_-]{12,1440}$/u.test(text)) return null;
+    // The longest position is that of a bulk cancel, with up to 11 bytes for each of 256 shards.
+    if (!/^[A-Za-z0-9_-]{12,5000}$/u.test(text)) return null;
     const bytes = Buffer.from(text, "base64url");
     if (bytes[0] !== version || bytes.length <= headBytes + tagBytes) return null;
     if (bytes.toString("base64url") !== text) return null;

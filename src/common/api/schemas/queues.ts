@@ -420,7 +420,7 @@ export const changeTasksBody = strictObject({
     }),
   ),
   cursor: Optional(
-    plain(Type.String({ maxLength: 400, description: "Cursor from the previous response" })),
+    plain(Type.String({ maxLength: 5000, description: "Cursor from the previous response" })),
   ),
 });
 

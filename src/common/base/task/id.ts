@@ -274,6 +274,9 @@ export function createBlockKeySource(random: Pick<Random, "fill">): BlockKeySour
   };
 }
 
+/** A derived key holds its number modulo this. */
+export const derivedNumbers = 2 ** 27;
+
 /**
  * Derives the key of a block that the state machine creates; it is the same on every replica. It
  * differs from the keys of clients, who may not choose such keys (`isDerivedBlock`), and from those
@@ -290,7 +293,7 @@ export function derivedBlockKey(
   shard: number,
   version: 7 | 8 = 7,
 ): Buffer {
-  const low = number % 2 ** 27;
+  const low = number % derivedNumbers;
   const key = Buffer.alloc(blockKeyBytes, 0xff);
   key.writeUIntBE(timeMs, 0, 6);
   key.writeUInt16BE((version << 12) | 0x800 | (low >> 16), 6);
@@ -299,6 +302,14 @@ export function derivedBlockKey(
   key.writeUInt16BE(low & 0xffff, 11);
   key[13] = shard;
   return key;
+}
+
+/** Returns the time and the number of a derived version 7 key, or null for any other key. */
+export function parseDerivedBlockKey(blockKey: string): { timeMs: number; number: number } | null {
+  const key = Buffer.from(blockKey, "latin1");
+  if (taskIdVersion(key) !== 7 || !isDerivedBlock(key)) return null;
+  const number = ((key.readUInt16BE(6) & 0x7ff) << 16) | key.readUInt16BE(11);
+  return { timeMs: key.readUIntBE(0, 6), number };
 }
 
 /** Returns whether a version 7 id or block key is reserved for the state machine. */

@@ -17,6 +17,7 @@ import type { TaskOwner } from "../../../common/base/task/owner.ts";
 import { failureReasons, taskEndings, taskStates } from "../../../common/base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { createdTasksQuery } from "./created-tasks.ts";
+import { creationMarkQuery } from "./creation-mark.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentFailuresQuery } from "./failing-queues.ts";
 import { inRemovalOrder, scanInKeyOrder } from "./key-order.ts";
@@ -288,6 +289,7 @@ export const coreQueries: readonly Query[] = [
   misplacedQuery,
   scanQuery,
   removalOrderQuery,
+  creationMarkQuery,
   tasksQuery,
   queueNamesQuery,
   queueCountsQuery,

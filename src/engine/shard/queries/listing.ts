@@ -21,6 +21,7 @@ import type { Queue, Tenant } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import type { KvRange, KvRow } from "../../storage/kv.ts";
+import { type CreationMark, isDerivedSince } from "./creation-mark.ts";
 import { FailureReader } from "./failures.ts";
 import type { ShardData } from "./query.ts";
 import {
@@ -57,6 +58,8 @@ export interface ScanFilter {
   readonly more?: SearchFilter;
   /** The action for which the tasks of ordered keys need a certain order (key-order.ts). */
   readonly action?: "retry" | "remove";
+  /** Leaves out the blocks that the state machine has created since this mark of the shard. */
+  readonly mark?: CreationMark | undefined;
 }
 
 export interface SearchFilter {
@@ -466,6 +469,7 @@ export interface BlockFilter {
   readonly states: number;
   readonly more: SearchFilter;
   readonly mayHold: (queue: Queue) => boolean;
+  readonly mark: CreationMark | undefined;
 }
 
 /** Returns null if the shard does not know the tenant or the queue. */
@@ -479,7 +483,7 @@ export function blockFilterOf(state: State, filter: ScanFilter): BlockFilter | n
   const mayHold = (owner: Queue) =>
     owner.tenant === tenant && (queue ?? owner) === owner && allowed?.has(owner.name) !== false;
   const states = isFailuresOnly ? filter.states & failedOnly : filter.states;
-  return { tenant, queue, states, more, mayHold };
+  return { tenant, queue, states, more, mayHold, mark: filter.mark };
 }
 
 /** Returns the current block for `key`, or undefined if it is gone or cannot contain a match. */
@@ -487,7 +491,7 @@ function openBlock(
   state: State,
   key: string,
   row: Buffer | undefined,
-  { states, mayHold }: BlockFilter,
+  { states, mayHold, mark }: BlockFilter,
 ): TaskBlock | undefined {
   let block = state.block(key);
   if (!block) {
@@ -497,6 +501,7 @@ function openBlock(
     if (!queue || !mayHold(queue) || (statesInRow(row) & states) === 0) return undefined;
     block = decodeBlock(key, row, () => queue);
   }
+  if (mark && isDerivedSince(state, mark, key)) return undefined;
   return block.live > 0 && mayHold(block.queue) ? block : undefined;
 }
 

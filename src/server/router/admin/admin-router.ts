@@ -35,6 +35,10 @@ import {
   workerLeasesQuery,
 } from "../../../engine/shard/queries/core-queries.ts";
 import {
+  type CreationMark,
+  creationMarkQuery,
+} from "../../../engine/shard/queries/creation-mark.ts";
+import {
   addToGroups,
   type ErrorGroups,
   type ErrorGroupView,
@@ -374,18 +378,26 @@ export class AdminRouter implements Admin {
   private async sweep(sweep: Sweep): Promise<number> {
     const { ids, limit } = sweep.selection;
     if (ids) return this.actOn(ids, sweep);
+    const { tenant, queue, action } = sweep;
+    const survey = await this.surveyOf(tenant, { queue });
+    const marks = action === "remove" ? await survey.results(creationMarkQuery, { tenant }) : [];
     let count = 0;
-    for (const source of (await this.surveyOf(sweep.tenant, { queue: sweep.queue })).readers) {
-      count += await this.sweepShard(sweep, source, limit - count);
+    for (const [i, source] of survey.readers.entries()) {
+      count += await this.sweepShard(sweep, source, limit - count, marks[i]);
     }
     return count;
   }
 
-  private async sweepShard(sweep: Sweep, source: ShardReads, limit: number): Promise<number> {
+  private async sweepShard(
+    sweep: Sweep,
+    source: ShardReads,
+    limit: number,
+    mark: CreationMark | undefined,
+  ): Promise<number> {
     const { tenant, queue, selection, finished, action, command, onResult } = sweep;
     const { states, failureReason: reason, signal } = selection;
     const more = { ...(reason && { failureReason: reason }), ...(finished && { finished }) };
-    const filter = { tenant, queue, states: maskOf(states), tag: null, more, action };
+    const filter = { tenant, queue, states: maskOf(states), tag: null, more, action, mark };
     // Stop at the initial count. Tasks created meanwhile may or may not be affected.
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
     const max = Math.min(limit, tasks);

@@ -3,6 +3,8 @@
  * with one call per slice of at most `constants.sliceTasks`, so it can show progress and stop.
  */
 
+import { ByteReader } from "../../../common/base/bytes.ts";
+import { encodeRow, field, listOf, recordOf } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects } from "../../../common/base/effects.ts";
 import { QueueError } from "../../../common/base/errors.ts";
@@ -15,6 +17,10 @@ import {
   scanQuery,
   tasksQuery,
 } from "../../../engine/shard/queries/core-queries.ts";
+import {
+  type CreationMark,
+  creationMarkQuery,
+} from "../../../engine/shard/queries/creation-mark.ts";
 import type {
   Scan,
   ScanFilter,
@@ -81,10 +87,24 @@ interface Tally {
   rejected: number;
 }
 
+interface Cursor {
+  readonly shard: number;
+  /** The position of the scan in that shard. */
+  readonly position: string;
+  /** By shard, from before the first slice. Empty unless the action cancels or deletes. */
+  readonly marks: readonly CreationMark[];
+}
+
+const cursorCodec = recordOf<Cursor>({
+  shard: field.u8,
+  position: field.latin1,
+  marks: listOf(recordOf<CreationMark>({ timeMs: field.varint, number: field.varint })),
+});
+
 interface Selection {
   readonly shard: number;
   readonly refs: readonly TaskRef[];
-  readonly next: Buffer | null;
+  readonly next: Cursor | null;
 }
 
 function scanFilterOf(tenant: string, { states, ...rest }: BulkFilter): ScanFilter {
@@ -134,15 +154,26 @@ export class BulkRouter {
     }
     const { clock } = this.deps;
     const untilMs = clock.monotonicMs() + sliceMs;
-    let { after, limit } = slice;
+    let { limit } = slice;
+    let cursor = slice.after
+      ? cursorCodec.read(new ByteReader(slice.after))
+      : await this.firstCursor(tenant, slice.action);
     for (;;) {
-      const chosen = await this.findNext(tenant, { ...slice, after, limit });
+      const chosen = await this.findNext(tenant, { ...slice, limit }, cursor);
       await this.changeAll(tenant, slice, [chosen], tally);
       limit -= chosen.refs.length;
-      after = chosen.next;
+      if (chosen.next === null) return { ...tally, next: null };
+      cursor = chosen.next;
       const isOver = limit <= 0 || clock.monotonicMs() >= untilMs;
-      if (after === null || isOver) return { ...tally, next: after };
+      if (isOver) return { ...tally, next: encodeRow(cursorCodec, cursor) };
     }
+  }
+
+  private async firstCursor(tenant: string, action: BulkAction): Promise<Cursor> {
+    const start = { shard: 0, position: "", marks: [] };
+    if (scanActions[action.kind]?.action !== "remove") return start;
+    const survey = await ShardSurvey.open(this.routes);
+    return { ...start, marks: await survey.results(creationMarkQuery, { tenant }) };
   }
 
   private async changeAll(
@@ -173,18 +204,23 @@ export class BulkRouter {
     return reads.query(scanQuery, { filter, bounds });
   }
 
-  /** Finds the next matching tasks of one shard. A cursor has the shard number and the position. */
-  private async findNext(tenant: string, slice: BulkSlice): Promise<Selection> {
-    const { action, after, limit } = slice;
+  /** Finds the next matching tasks of one shard. */
+  private async findNext(tenant: string, slice: BulkSlice, cursor: Cursor): Promise<Selection> {
+    const { action, limit } = slice;
+    const { shard, position, marks } = cursor;
     const { routes } = this;
-    const shard = after?.[0] ?? 0;
     const reads = routes.reads(shard);
     await reads.barrier();
     const filter = { ...scanFilterOf(tenant, slice.filter), ...scanActions[action.kind] };
-    const { refs, end } = await this.scan(filter, reads, after?.toString("latin1", 1) ?? "", limit);
-    const nextShard = shard + 1 < routes.shardCount ? Buffer.of(shard + 1) : null;
-    const next = end === null ? nextShard : Buffer.from(String.fromCharCode(shard) + end, "latin1");
-    return { shard, refs, next };
+    const { refs, end } = await this.scan(
+      { ...filter, mark: marks[shard] },
+      reads,
+      position,
+      limit,
+    );
+    if (end !== null) return { shard, refs, next: { shard, position: end, marks } };
+    const isLast = shard + 1 >= routes.shardCount;
+    return { shard, refs, next: isLast ? null : { shard: shard + 1, position: "", marks } };
   }
 
   private groupByShard(ids: readonly Buffer[]): readonly Selection[] {

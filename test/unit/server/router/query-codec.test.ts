@@ -116,6 +116,7 @@ const cases: Record<string, [name: string, args: unknown, result: unknown]> = {
   ],
   tasks: ["tasks", { tenant, refs }, [listed, null, { ...listed, metadata: null }]],
   removalOrder: ["removalOrder", refs, refs],
+  creationMark: ["creationMark", { tenant }, { timeMs: 2 ** 47, number: 1 }],
   queueNames: ["queueNames", page, ["a", "b"]],
   counts: ["queueCounts", { tenant, queue: "q" }, counts],
   suspendedCounts: ["queueCounts", { tenant, queue: "q" }, { ...counts, suspension }],

@@ -213,3 +213,45 @@ test("a restricted token can use a batch only if it allows the queues in all sha
   deepEqual((await node.ok("GET /batches", {}, guest)).batches, []);
   deepEqual([(await node.get()).state, (await node.get()).total], ["open", 2]);
 });
+
+const removals = {
+  purge: ["POST /queues/:queue/purge", { states: ["ready"] }],
+  "bulk cancel": ["POST /tasks/change", { action: "cancel", queue: "q" }],
+  "bulk delete in slices": ["POST /tasks/change", { action: "delete", state: "ready", limit: 1 }],
+} as const;
+
+for (const [name, [route, body]] of Object.entries(removals)) {
+  test(`a ${name} spares the follow-up tasks that it causes, but no earlier one`, async () => {
+    // Without a disk delay, everything happens in the same millisecond.
+    for (const diskMs of [0, 2]) {
+      const node = await BatchNode.start(4, diskMs);
+      const ids = [..."abcdefgh"];
+      for (const id of ids) {
+        await node.open({ id, onFinish: { queue: "q", payload: id } });
+        await node.add(1, () => ({ batchId: id, idempotencyKey: `key ${id}` }));
+        await node.ok("POST /batches/:id/close", { params: { id } });
+      }
+      await node.add(40, (i) => ({ batchId: undefined, idempotencyKey: `${i}` }));
+      for (const id of ["w", "x", "y", "z"]) {
+        await node.open({ id, onFinish: { queue: "q", payload: id } });
+        await node.ok("POST /batches/:id/close", { params: { id } });
+      }
+      let cursor: string | undefined;
+      do {
+        ({ cursor } = await node.ok(route, { params: { queue: "q" }, body: { ...body, cursor } }));
+      } while (cursor !== undefined);
+      await node.pass(1_000);
+      const { tasks = [] } = await node.ok("GET /tasks", { query: { queue: "q", state: "ready" } });
+      deepEqual(tasks.map((task) => task["followsBatch"]).sort(), ids);
+    }
+  });
+}
+
+test("the cursor of a bulk cancel holds the marks of 256 shards", async () => {
+  const node = await BatchNode.start(256);
+  await node.add(2, () => ({ batchId: undefined }));
+  const body = { action: "cancel", queue: "q", limit: 1 };
+  const { cursor } = await node.ok("POST /tasks/change", { body });
+  ok(cursor);
+  equal((await node.ok("POST /tasks/change", { body: { ...body, cursor } }))["changed"], 1);
+});
