@@ -113,18 +113,26 @@ export const admin: Feature = (model) => {
   }
 
   /**
-   * Returns the tasks that an action has also removed or canceled, because it had created or resumed
-   * them in a shard that it had yet to visit.
+   * Returns the tasks that an action has also removed or canceled, because it had changed their state in
+   * a shard that it had yet to visit.
+   * @param before - the tasks that existed before the action, and their states then
    */
-  function selectLater(queue: string | undefined, selection: Selection): Task[] {
+  function selectLater(
+    queue: string | undefined,
+    selection: Selection,
+    before: ReadonlyMap<Task, State>,
+  ): Task[] {
     if (model.shards === 1 || selection.ids) return [];
     model.update();
     return select(queue, selection).filter((task) => {
+      if ((before.get(task) ?? task.state) === task.state) return false;
       const shown = model.shown(task);
       const isCanceled = shown?.state === "canceled" || shown?.ending === "canceled";
       return !shown || (isCanceled && isUnfinished(task) && !isEnding(task));
     });
   }
+
+  const currentStates = () => new Map(model.tasks.map((task) => [task, task.state]));
 
   function cancelForClient(task: Task, force?: boolean): void {
     if (task.state === "canceled" || isEnding(task))
@@ -169,8 +177,9 @@ export const admin: Feature = (model) => {
         return isUnfinished(task) ? { id: task.id } : { state: "canceled" };
       },
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
+        const before = currentStates();
         const purged = purge(model, select(params.queue, body));
-        return { purged: purged + purge(model, selectLater(params.queue, body)) };
+        return { purged: purged + purge(model, selectLater(params.queue, body, before)) };
       },
       "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {
         const { from, to } = body;
@@ -182,9 +191,10 @@ export const admin: Feature = (model) => {
       "POST /tasks/change"({ body }: Call<Change>) {
         const { queue, ids, state } = body;
         const selection = ids ? { ids } : state ? { states: [state] } : {};
+        const before = currentStates();
         const first = change(select(queue, selection), body);
         const later = ["cancel", "delete"].includes(body.action)
-          ? selectLater(queue, selection)
+          ? selectLater(queue, selection, before)
           : [];
         const changed = Number(first["changed"]) + Number(change(later, body)["changed"]);
         return later.length === 0 ? first : Number.isNaN(changed) ? {} : { changed };
