@@ -245,3 +245,25 @@ test("a task starts when its queue leaves a limit and becomes ordered at once", 
     request("PUT /queues/:queue", { queue: "a" }, { ordered: true }),
   ]);
 });
+
+test("a child in its cleanup runs again after its parent's retry, unless a client cancels it", async () => {
+  const send = (taskId: string, item: object) =>
+    request("POST /tasks/steps", {}, { items: [{ taskId, leaseToken: "latest", ...item }] });
+  const cancel = (id: string, force: boolean) =>
+    request("POST /tasks/:id/cancel", { id }, { force });
+  const cleanUp = send("c", { op: "finish", outcome: "cleaned_up" });
+  for (const shards of [1, 4]) {
+    for (const last of [[cleanUp], [cancel("c", true)], [cancel("c", false), cleanUp]]) {
+      await check(shards, [
+        request("POST /tasks", {}, { queue: "a", payload: "p" }),
+        request(claimRoute, {}, {}),
+        send("p", { op: "invoke", name: "v", task: { queue: "b", payload: "c" } }),
+        request(claimRoute, {}, {}),
+        send("c", { op: "open" }),
+        cancel("p", true),
+        request("POST /tasks/:id/retry", { id: "p" }, {}),
+        ...last,
+      ]);
+    }
+  }
+});

@@ -42,6 +42,11 @@ export function cancel(model: Model, task: Task, force = false): void {
   else model.end(task, "cancel", "canceled");
 }
 
+/** Notes that a child in its cleanup may or may not have been canceled by more than its parent. */
+function doubtRevival({ origin, ending }: Task): void {
+  if (origin === "child" && ending?.isRevivable !== undefined) ending.isRevivable = "unknown";
+}
+
 function purge(model: Model, tasks: readonly Task[]): number {
   for (const task of tasks) model.move(task, "purge", "deleted");
   return tasks.length;
@@ -150,10 +155,15 @@ export const admin: Feature = (model) => {
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
-    const wereEnding = tasks.filter(isEnding);
+    const wereEnding = model.tasks.filter(isEnding);
     // A child's report reaches its parent only after the request has canceled that too.
     for (const task of model.tasks.filter((one) => tasks.includes(one)))
       cancelForClient(task, body.force);
+    // A selection by state may find a child before or after its parent's cancel has moved it.
+    if (model.shards > 1 && !ids) {
+      for (const task of model.tasks.filter((one) => one.queue === body.queue))
+        if (!wereEnding.includes(task)) doubtRevival(task);
+    }
     // A child is not counted if its parent's cancel has removed it, or has begun its cleanup.
     const mayBeGone = (task: Task) =>
       task.origin === "child" &&
@@ -171,10 +181,7 @@ export const admin: Feature = (model) => {
         if (task.state === "deleted") return { code: "not_found" };
         cancelForClient(task, body.force);
         if (isEnding(task)) return { ending: task.ending?.state };
-        if (task.state !== "canceled") return { code: "already_settled" };
-        // The retry of a parent may have waited for the end of this child's cleanup.
-        model.update();
-        return isUnfinished(task) ? { id: task.id } : { state: "canceled" };
+        return task.state === "canceled" ? { state: "canceled" } : { code: "already_settled" };
       },
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
         const before = currentStates();

@@ -1,7 +1,7 @@
 /** steps.md, "Child tasks" and "Retrying a task": what parents and children do to each other. */
 import { cancel, rerun } from "./admin.ts";
 import type { Model } from "./model.ts";
-import { isFinished, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
+import { isEnding, isFinished, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
 import { finishStep, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
 
 /** What follows from a request once it has moved all the tasks that it names. */
@@ -54,10 +54,16 @@ export function createChild(model: Model, parent: Task, step: TaskStep, given: T
   return undefined;
 }
 
+function cancelForParent(model: Model, child: Task): void {
+  const wasEnding = isEnding(child);
+  cancel(model, child);
+  if (!wasEnding && isEnding(child) && child.ending) child.ending.isRevivable = true;
+}
+
 export function cancelChild(model: Model, step: TaskStep, reason: TaskStep["cancelReason"]): void {
   if (!step.child || !isPending(step)) return;
   if (reason !== "parent" || !step.cancelReason) step.cancelReason = reason;
-  cancel(model, step.child);
+  cancelForParent(model, step.child);
 }
 
 /** Keeps the child of a step from running again, and the children through which it has failed. */
@@ -65,7 +71,7 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
   if (!child || isUnlinked || child.state === "completed" || child.state === "deleted") return;
   child.isAbandoned = true;
   for (const step of stepsOf(child).steps) if (step.provisional) abandon(model, step);
-  cancel(model, child);
+  cancelForParent(model, child);
 }
 
 const isEnded = (parent: Task, step: TaskStep) =>
@@ -87,11 +93,17 @@ function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task
   if (isFinal || parent.isAbandoned) later(model, () => abandon(model, step));
 }
 
+/** Returns whether a child that has just ended runs again if its parent was retried in the meantime. */
+function isRevivable(model: Model, child: Task): boolean {
+  if (child.state !== "canceled") return child.state === "deleted";
+  const known = child.ending?.isRevivable ?? false;
+  return known === "unknown" ? model.shown(child)?.state !== "canceled" : known;
+}
+
 export function reportToParent(model: Model, child: Task): void {
   const [parent, step] = parentOf(model, child) ?? [];
   if (!parent || !step || !isPending(step)) return;
-  const isCanceled = child.state === "canceled" || child.state === "deleted";
-  if (isCanceled && step.cancelReason === "parent" && !isEnded(parent, step)) {
+  if (isRevivable(model, child) && step.cancelReason === "parent" && !isEnded(parent, step)) {
     step.cancelReason = undefined;
     retryChildren(model, parent);
   } else finishWithChild(model, parent, step, child);
@@ -147,7 +159,7 @@ export function reopenInParent(model: Model, child: Task): void {
   later(model, () => {
     const [parent, step] = parentOf(model, child) ?? [];
     if (!parent || !step?.provisional || isFinished(child)) return;
-    if (refuses(parent, step) && !isFinished(parent)) return cancel(model, child);
+    if (refuses(parent, step) && !isFinished(parent)) return cancelForParent(model, child);
     reopen(model, step);
     restartHandler(model, parent);
     heal(model, parent, step);

@@ -177,6 +177,10 @@ export const steps: Feature = (model) => ({
 
   defersEnd: (task, cause, state) => defersEnd(model, task, cause, state),
 
+  canceledAgain(task) {
+    if (task.origin === "child" && task.ending && isEnding(task)) task.ending.isRevivable = false;
+  },
+
   excludes: ({ isDecided, isAbandoned }) => isDecided || isAbandoned === true,
 
   keeps: (task) => parentOf(model, task) !== undefined,

@@ -47,8 +47,8 @@ export interface Ending {
   canFail?: boolean;
   /** Whether the cleanup has had effects, so that a retry continues it. */
   isConfirmed?: boolean;
-  /** Whether the task's workflow has canceled it, and so may revive it. */
-  isRevivable?: boolean;
+  /** Whether only the task's workflow or parent has canceled it, and so may revive it. */
+  isRevivable?: boolean | "unknown";
 }
 
 /** The settings that a task can override (queues.md). */

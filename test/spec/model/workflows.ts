@@ -172,7 +172,7 @@ export const workflows: Feature = (model) => {
     canceledAgain(task) {
       const found = find(task);
       if (found) found.member.isRevivable = false;
-      if (task.ending) task.ending.isRevivable = false;
+      if (found && task.ending) task.ending.isRevivable = false;
     },
 
     needsResultOf(task) {

@@ -76,9 +76,10 @@ export function cancelTask(
   return { kind: "canceled", code: 0, leaseToken: token, workerId };
 }
 
-/** An owner may revive the tasks that it canceled itself, unless a client has canceled them too. */
+/** An owner or a parent may revive the tasks that it canceled itself, unless a client has canceled them too. */
 function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
-  if (!state.ownersOf(block)?.revivesCanceled) return;
+  // A child that has ended has already reported the reason to its parent.
+  if (isFinished(block.get(col.STATE, offset)) && !state.ownersOf(block)?.revivesCanceled) return;
   state.attachmentsOf(block, offset)?.dropCancelReason(block, offset);
   if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
   state.setResult(block, offset, 0);

@@ -25,7 +25,7 @@ import {
   withFlag,
 } from "./entry.ts";
 import { parseAddress, TaskSteps } from "./state.ts";
-import { failedOutcome, sendToChild, updateRetention } from "./watchers.ts";
+import { failedOutcome, isCanceledByClient, sendToChild, updateRetention } from "./watchers.ts";
 
 /** Changes when a child that was pending has been created or refused. */
 export const createdChildrenTopic = "$children";
@@ -129,7 +129,9 @@ function recordReport(steps: TaskSteps, step: StepEntry, item: BacklogItem): voi
   link.reports = item.reports;
   if (step.state !== entryState.waiting) return;
   const isByParent =
-    item.childState === taskState.canceled && link.cancelReason === cancelReasons.parent;
+    item.childState === taskState.canceled &&
+    link.cancelReason === cancelReasons.parent &&
+    !isCanceledByClient(item);
   if (isByParent && !isEnded(steps, step)) {
     // The parent was retried while the child was still ending.
     link.cancelReason = cancelReasons.none;

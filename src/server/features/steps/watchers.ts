@@ -153,6 +153,13 @@ export function failedOutcome(childState: number, error: string): ChildOutcome {
   return { childState, childReason: 0, value: encodeRow(failureCodec, plainFailure(error)) };
 }
 
+const clientCancelError = "CANCELED";
+
+/** Returns whether a canceled child was canceled by someone other than its parent, or in addition to it. */
+export function isCanceledByClient({ value }: ChildOutcome): boolean {
+  return failedOutcome(taskState.canceled, clientCancelError).value.equals(value);
+}
+
 /** Returns the outcome of a child that has, or is about to get, the STATE `childState`. */
 function outcomeOf(state: State, child: TaskPlace, childState: number): ChildOutcome {
   const { block, offset } = child;
@@ -160,7 +167,7 @@ function outcomeOf(state: State, child: TaskPlace, childState: number): ChildOut
   if (childState === taskState.expired) return failedOutcome(childState, "EXPIRED");
   if (childState === taskState.canceled) {
     const isByParent = block.get(col.RESULT, offset) === parentCanceledResult;
-    return failedOutcome(childState, isByParent ? "PARENT_CANCELED" : "CANCELED");
+    return failedOutcome(childState, isByParent ? "PARENT_CANCELED" : clientCancelError);
   }
   const childReason = block.getOptional(col.FAILURE_REASON, offset);
   if (childState === taskState.failed)

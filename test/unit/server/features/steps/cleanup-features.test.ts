@@ -216,7 +216,47 @@ describe("a task in its cleanup", () => {
     await nack(node, child);
     await cleanUp(node, child, { queue: "kids" });
     assertHas(await node.task(id), { state: "canceled", error: "PARENT_CANCELED" });
+    assertHas(await cancel(node, child), { error: "PARENT_CANCELED" });
   });
+
+  for (const shards of [1, 4]) {
+    /** Cancels a parent, and retries it while its child is still in its cleanup. */
+    async function retryParent() {
+      const node = await StepNode.start(shards);
+      const parent = await node.lease();
+      await node.invoke(parent);
+      const child = await startAndSleep(node, "kids");
+      await cancel(node, parent, { force: true });
+      await node.check();
+      await node.must("POST /tasks/:id/retry", parent.id);
+      await node.check();
+      assertHas(await node.task(child.id), { ending: "canceled" });
+      return { node, parent, child };
+    }
+
+    test(`runs again afterwards if its parent was retried (${shards} shards)`, async () => {
+      const { node, parent, child } = await retryParent();
+      await cleanUp(node, child, { queue: "kids" });
+      await node.check();
+      assertHas(await node.task(child.id), { state: "ready", ending: undefined });
+      assert.equal(await node.states(parent.id), "kid:waiting");
+    });
+
+    test(`stays canceled if a client cancels it after that retry (${shards} shards)`, async () => {
+      for (const force of [true, false]) {
+        const { node, parent, child } = await retryParent();
+        await cancel(node, child, { force });
+        await node.restart();
+        if (!force) await cleanUp(node, child, { queue: "kids" });
+        await node.check();
+        assertHas(await node.task(child.id), { state: "canceled" });
+        assert.equal(await node.states(parent.id), "kid:failed");
+        await node.must("POST /tasks/:id/retry", child.id);
+        await node.check();
+        assert.equal(await node.states(parent.id), "kid:waiting");
+      }
+    });
+  }
 
   test("is delivered a bounded number of times if it kills every worker", async () => {
     const node = await StepNode.start();
