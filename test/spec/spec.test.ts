@@ -267,3 +267,20 @@ test("a child in its cleanup runs again after its parent's retry, unless a clien
     }
   }
 });
+
+test("of two tasks that become due together, the higher priority gets the permit", async () => {
+  for (const priorities of [
+    { a: 0, b: 9 },
+    { a: 9, b: 0 },
+  ]) {
+    await check(1, [
+      request("PUT /limits/:name", { name: "m" }, { concurrency: 1 }),
+      ...Object.entries(priorities).flatMap(([queue, priority]) => [
+        request("PUT /queues/:queue", { queue }, { limits: ["m"] }),
+        request("POST /tasks", {}, { queue, payload: queue, priority, delaySeconds: 1 }),
+        request(claimRoute, {}, { queues: [queue], waitSeconds: 3 }),
+      ]),
+      { kind: "wait", ms: 2000 },
+    ]);
+  }
+});

@@ -166,8 +166,7 @@ export const admin: Feature = (model) => {
     }
     // A child is not counted if its parent's cancel has removed it, or has begun its cleanup.
     const mayBeGone = (task: Task) =>
-      task.origin === "child" &&
-      (model.settings(task.queue).maxFailed !== undefined || isEnding(task));
+      task.origin === "child" && (!model.shown(task) || isEnding(task));
     if (tasks.length > 1 && tasks.some(mayBeGone)) return {};
     return count(
       (task) => task.state === "canceled" || (isEnding(task) && !wereEnding.includes(task)),

@@ -29,8 +29,12 @@ export const fairness: Feature = (model) => {
     checkDelivery(task, _delivery, { leftWaiting }) {
       // Between shards, fairness is a matter of time, which the liveness check bounds.
       // A waiting claim takes the first task that appears, even if a better one follows at once.
-      const isRival = (other: Task) =>
-        compete(task, other) && !(other.step === model.step && task.step === model.step);
+      // Only delays that end together are certain to make their tasks ready in one command.
+      const isNew = ({ step }: Task) => step === model.step;
+      const isJustDue = ({ cause, since }: Task) => cause === "delayEnd" && since === model.now;
+      const mayFollow = (other: Task) =>
+        [task, other].every(isNew) && ![task, other].every(isJustDue);
+      const isRival = (other: Task) => compete(task, other) && !mayFollow(other);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
       passed.delete(task.queue);
       for (const queue of model.queues.keys()) {
