@@ -34,8 +34,8 @@ export class ScheduleWorkload {
   private readonly everyMs: number;
   /** Task ids by scheduled time. */
   private readonly tasks = new Map<number, string>();
-  /** The latest wall time at which the schedule may have been created. */
-  private createdMs = 0;
+  /** The wall times at which the schedule may have been created. */
+  private readonly creationTimes: number[] = [];
 
   constructor(sim: ClusterSim) {
     this.sim = sim;
@@ -67,7 +67,7 @@ export class ScheduleWorkload {
     const identity = { tenant, name, when, shiftMs: 0, spreadMs: 0, ...policies };
     const definition = { ...identity, queue: "q", priority: 0, record };
     const createCommand = (fromMs: number): Command => {
-      if (!this.schedule) this.createdMs = Math.max(this.createdMs, fromMs);
+      if (!this.schedule) this.creationTimes.push(fromMs);
       return { kind: "setSchedule", tenant, definition, fromMs, schedulesMax: 10 };
     };
     this.submit(createCommand, (isDone) => {
@@ -191,7 +191,9 @@ export class ScheduleWorkload {
     if (back.length > 1) return;
     for (const [i, time] of times.slice(1).entries()) {
       // The correction of a clock that was set back does not fill in the times before the creation.
-      if (time - this.everyMs <= this.createdMs) continue;
+      const isFirstAfter = (createdMs: number) =>
+        time - this.everyMs <= createdMs && createdMs <= time;
+      if (this.creationTimes.some(isFirstAfter)) continue;
       const expected = (times[i] as number) + this.everyMs;
       // The times after a step back have not been reached again.
       if (expected > schedule.lastMs) break;
