@@ -173,14 +173,15 @@ export class Schedule {
     }
     if (!this.isHeld || overlap === "allow" || overlap === "skip") return true;
     if (overlap === "wait") return this.notices(at);
-    if (this.unfinished().some((task) => this.isEnding(task))) {
-      this.freeSince = null;
-      return false;
-    }
     const isCanceled = (task: Task) => {
       const shown = this.model.shown(task);
       return shown?.state === "canceled" || shown?.ending;
     };
+    if (this.unfinished().some((task) => this.isEnding(task))) {
+      this.freeSince = null;
+      // A task that was retried meanwhile is canceled again, now or when the run starts.
+      return this.tasks.some((task) => isUnfinished(task) && !isEnding(task) && isCanceled(task));
+    }
     return this.notices(at) || this.unfinished().some(isCanceled);
   }
 

@@ -6,6 +6,7 @@
  * The signal, the cancel and the child's worker run concurrently with the task's worker.
  */
 import { isDeepStrictEqual } from "node:util";
+import { parseTaskId, shardOfTaskId } from "../../../../src/common/base/task/id.ts";
 import { must } from "../../violation.ts";
 import type { ScriptClient } from "../script-client.ts";
 import { ApiClient, type HeldTask, type Outcome } from "./api-client.ts";
@@ -268,9 +269,23 @@ class StepsRound {
   private async checkSuspension(): Promise<string> {
     const before = [...this.events];
     const { state, waitsFor = "", runAt } = await this.api.read(this.id);
-    must(!before.includes(waitsFor), "a task is resumed when its wait ends", this.id, waitsFor);
+    // The report of a child in another shard can be held up by a fault. The round must still end.
+    const isUnderWay =
+      waitsFor === "child" && this.shardOf(this.childId ?? this.id) !== this.shardOf(this.id);
+    must(
+      isUnderWay || !before.includes(waitsFor),
+      "a task is resumed when its wait ends",
+      this.id,
+      waitsFor,
+    );
     must(waitsFor !== "sleep" || runAt !== undefined, "a sleep has an end", this.id);
     return state;
+  }
+
+  private shardOf(id: string): number {
+    const bytes = Buffer.alloc(16);
+    parseTaskId(id, bytes);
+    return shardOfTaskId(bytes, 0, this.api.script.sim.shardIds.length);
   }
 
   private async checkOutcome(taskState: string): Promise<void> {
