@@ -142,7 +142,7 @@ test("a removed node says so, and does not take the members for lost", () =>
     const check = await removed.send("GET /v1/admin/members/n1/may-stop");
     for (const { body } of [recovery, readiness, check])
       assert.match(JSON.stringify(body), /this node was removed/u);
-    assert.doesNotMatch(JSON.stringify(await removed.send("GET /v1/health")), /recover/u);
+    assert.doesNotMatch(JSON.stringify((await removed.send("GET /v1/health")).body), /recover/u);
   }));
 
 test("a last copy is not removed, and a recovery says what it needs and that moves are paused", () =>
@@ -184,7 +184,8 @@ test("a last copy is not removed, and a recovery says what it needs and that mov
       const report = await via.call(recoverRoute, { acceptLoss: true, allowEmpty: true });
       assert.equal(report["paused"], true);
       await cluster.sleep(20_000);
-      assert.match(JSON.stringify(await wiped.send("GET /readyz")), /503.*placement resume/u);
+      const { status, body } = await wiped.send("GET /readyz");
+      assert.match(JSON.stringify([status, body]), /503.*placement resume/u);
       await via.call("POST /v1/admin/placement", { paused: false });
       await until(
         cluster,
