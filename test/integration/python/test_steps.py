@@ -202,6 +202,12 @@ class StepTest(StepCase):
             release.set()
             until(lambda: any("'slow'" in one and "has succeeded" in one for one in logs.output))
 
+    def test_a_step_without_attempts_is_logged_as_a_permanent_failure(self):
+        self.work(lambda payload, context: context.step.run("ship", lambda: 1 / 0, max_attempts=1))
+        with self.assertLogs("quorumq.worker", "ERROR") as logs:
+            self.failure_of(self.enqueue())
+        self.assertIn("failed permanently", logs.output[0])
+
     def test_waits_free_the_slot_and_cost_no_attempt(self):
         def handler(payload, context):
             step = context.step

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Any, TypeAlias
 
 from ._errors import FailTask, PostponeTask, TaskFailedError
@@ -95,7 +96,7 @@ async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     fields["hasRunningSteps"] = not execution.is_at_rest
     if (await calls.on_loop(lambda: execution.request("finish", fields))).get("isEnding"):
         await calls.on_loop(execution.opened)
-    return failure(error, is_final=is_final)
+    return replace(failure(error, is_final=is_final), is_last=fields["outcome"] == "failed")
 
 
 def _is_last_failure(execution: StepExecution, error: BaseException) -> bool:

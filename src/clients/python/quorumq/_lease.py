@@ -371,8 +371,8 @@ class Lease:
     async def _settle(self, settlement: Settlement) -> None:
         if (error := settlement.error) is not None:
             task = self.task
-            is_final = settlement.route == "result" or task.attempts >= task.max_attempts
-            # If a step has failed the task, the attempts of the task say nothing.
+            is_last = settlement.is_last or task.attempts >= task.max_attempts
+            is_final = settlement.route == "result" or is_last
             attempt = f"in attempt {task.attempts} of {task.max_attempts}"
             logger.log(
                 logging.ERROR if is_final else logging.WARNING,

@@ -32,6 +32,8 @@ class Settlement:
     fields: Json
     error: BaseException | None = None
     """The failure to log."""
+    is_last: bool = False
+    """Whether no attempt follows although the task has some left, because a step has none."""
 
 
 ABANDON = Settlement("abandon", {})
