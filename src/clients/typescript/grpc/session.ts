@@ -444,7 +444,7 @@ export class GrpcSession {
       return;
     }
     this.scheduleReconnect(state.kind === "open" ? state.sinceMs : Number.POSITIVE_INFINITY);
-    this.deps.logger.warn({ code: error.code }, `connection lost: ${error.message}`);
+    this.deps.logger.warn({}, `connection lost: ${error.message}`);
     this.events.lost(error);
   }
 

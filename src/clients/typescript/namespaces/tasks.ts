@@ -35,9 +35,11 @@ export interface TaskSearch {
    * to each request. Requires the role `admin`.
    * @example await client.tasks.change({ action: "run-now", queue: "mail", state: "delayed" });
    */
-  change(
-    options: Omit<types.ChangeTasksRequest, "limit" | "cursor"> & CallOptions,
-  ): Promise<{ readonly changed: number }>;
+  change(options: Omit<types.ChangeTasksRequest, "limit" | "cursor"> & CallOptions): Promise<{
+    readonly changed: number;
+    /** The tasks whose retry was refused; absent if there are none. */
+    readonly rejected?: number;
+  }>;
   /**
    * Deletes finished tasks whose retention expires before a given time. Requires the role `admin`.
    */
@@ -58,12 +60,15 @@ export function createTaskSearch(api: Api): TaskSearch {
       // A repeated retry could run a task twice.
       const overrides = { isRepeatable: fields.action !== "retry", workMs };
       let changed = 0;
+      let rejected = 0;
       let cursor: string | undefined;
       for (;;) {
         const input = { fields: { ...fields, cursor }, call };
         const step = await api.send("changeTasks", [], input, overrides);
         changed += step.changed;
-        if (step.cursor === undefined && !step.more) return { changed };
+        rejected += step.rejected ?? 0;
+        if (step.cursor === undefined && !step.more)
+          return { changed, ...(rejected > 0 && { rejected }) };
         cursor = step.cursor ?? cursor;
       }
     },

@@ -87,7 +87,7 @@ export class Connector {
     this.failures++;
     this.failedMs = nowMs;
     this.outage.failed("", error.message);
-    logger.warn({ code: error.code }, `connection lost: ${error.message}`);
+    logger.warn({}, `connection lost: ${error.message}`);
     this.events.lost(error);
     return true;
   }
