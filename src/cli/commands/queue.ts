@@ -252,7 +252,7 @@ async function retryErrorGroup(
   session: CliSession,
   queue: string,
   flags: QueueFlags,
-): Promise<void> {
+): Promise<number> {
   const { states = ["failed"], from, to, ...selection } = queueFlags.retry.read(flags);
   if ((flags.id ?? flags.limit ?? from ?? to) !== undefined) {
     throw usageError("--id, --limit, --from, --to: cannot be used with --error-fingerprint");
@@ -260,16 +260,21 @@ async function retryErrorGroup(
   const filter = { queue, ...selection, errorFingerprint: flags.errorFingerprint };
   const { tasks } = await session.client();
   let retried = 0;
+  let rejected = 0;
   for (const state of states) {
-    retried += (await tasks.change({ action: "retry", ...filter, state })).changed;
+    const done = await tasks.change({ action: "retry", ...filter, state });
+    retried += done.changed;
+    rejected += done.rejected ?? 0;
   }
   const reason =
-    retried === 0
-      ? `${queue} has no such tasks that can run again; see quorumq task errors, and quorumq task retry <id> for a reason`
-      : undefined;
+    explainRejected(rejected || undefined) ??
+    (retried === 0
+      ? `${queue} has no such tasks that can run again; see quorumq task errors`
+      : undefined);
   session.output.print({ queue, retried, reason }, () => [
     `${retried} retried${reason === undefined ? "" : `: ${reason}`}`,
   ]);
+  return retried === 0 && rejected > 0 ? cliExitCodes.conflict : cliExitCodes.ok;
 }
 
 interface QueueEventsFlags {

@@ -295,8 +295,12 @@ const groupColumns = [
 
 function groupRow(group: RaftGroupRecord): readonly Cell[] {
   const { shard, leaderId, term, commitIndex, appliedIndex, voters, learners } = group;
+  // A leader knows nothing about a follower that has not responded in its term.
   const behind = group.followers
-    .map(({ id, matchIndex }) => `${id}:${Math.max(0, group.lastIndex - matchIndex)}`)
+    .map(
+      ({ id, matchIndex }) =>
+        `${id}:${matchIndex === 0 ? "?" : Math.max(0, group.lastIndex - matchIndex)}`,
+    )
     .join(" ");
   const leader = leaderId === "" ? "none" : leaderId;
   return [

@@ -296,8 +296,12 @@ function taskFields(
     [task.state === "waiting" ? "waits at most until" : "run at", task.runAt],
     ["progress", progressOf(task)],
     ["error", task.error],
-    ["to retry it", retryCommand(task)],
-    ...taskFieldList.map(({ name }) => [wordsOf(name), cellOf(fields[name])] as const),
+    // A retry of a task with steps is refused after a compensation.
+    ["to retry it", task.hasSteps ? undefined : retryCommand(task)],
+    ...taskFieldList.map(
+      ({ name }) =>
+        [name === "defaults" ? "queue may override" : wordsOf(name), cellOf(fields[name])] as const,
+    ),
     ["tenant", task.tenant],
     ["created", task.createdAt],
     ["started", task.startedAt],

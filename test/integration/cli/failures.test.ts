@@ -127,7 +127,7 @@ test("work --exec reports the exit code and standard error, which the counts and
     /COMPLETED +FAILED +CANCELED +OLDEST.*\nexec +0 +0 +0 +0 +1 +2 /u,
   );
   const status = await runInProcess("status", { env: reaching(server) });
-  assert.match(status.stdout, /^tasks: .* 1 completed, \d+ failed$/mu);
+  assert.match(status.stdout, /^tasks: .* 1 completed, \d+ failed, \d+ canceled$/mu);
   assert.match(await run("workflow get video-7"), /^cut +exec +failed .* \d+( m?s)? +last$/mu);
   assert.match(await run("workflow list --state failed --text video"), /^video-7 +failed/mu);
   assert.equal(await run("workflow list --state completed"), "");

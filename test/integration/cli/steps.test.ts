@@ -49,6 +49,9 @@ test("a refused retry fails and leads to its reason, and canceled tasks are coun
   await run(`task result ${id} --wait 30s`, 1);
   await worker.stop();
   assert.match(await run("queue retry undone", 5), /^0 retried: 1 rejected.* task retry <id>/u);
+  const [{ fingerprint }] = (await json("task errors --queue undone")).groups;
+  await run(`queue retry undone --error-fingerprint ${fingerprint}`, 5);
+  assert.doesNotMatch(await run(`task get ${id}`), /to retry it/u);
   assert.match(await run(`task retry ${id}`, 5), /compensation/u);
   await run(`task cancel ${(await run("enqueue undone 2")).trim()}`);
   assertHas(await json("queue get undone"), { failed: 1, canceled: 1 });

@@ -21,6 +21,7 @@ const nothing = {
   deadLetters: 0,
   completed: 0,
   failed: 0,
+  canceled: 0,
   completedPerSecond: 0,
   failedPerSecond: 0,
   mostlyFailing: [],
