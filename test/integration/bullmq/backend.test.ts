@@ -463,7 +463,9 @@ describe("workers", concurrently, () => {
   test("a sandboxed processor reports progress, logs and a result", async (t) => {
     const { queue, work } = open(t);
     await queue.add("job", { n: 21 });
-    const worker = work(fileURLToPath(new URL("sandboxed-child.mjs", import.meta.url)));
+    // The child must not inherit the options of the test runner.
+    const options = { workerForkOptions: { execArgv: [] } };
+    const worker = work(fileURLToPath(new URL("sandboxed-child.mjs", import.meta.url)), options);
     await collect(worker, "completed", 1);
     const job = (await queue.getJob("1")) as Job;
     assert.deepEqual([job.returnvalue.doubled, job.progress], [42, 50]);
