@@ -60,6 +60,16 @@ export async function mayFetchNext({ queue, worker }: Subject): Promise<boolean>
   return ready > 0 || !(isPaused || limitedMs > 0);
 }
 
+/** A new global limit counts from when it is set. In Redis, it inherits the count of a worker's `limiter`. */
+export async function setGlobalRateLimit(subject: Subject, max: number, duration: number) {
+  const { queue } = subject;
+  if ((await queue.getGlobalRateLimit()) === null) {
+    subject.startWorker();
+    await queue.removeRateLimitKey();
+  }
+  return queue.setGlobalRateLimit(max, duration);
+}
+
 /** Redis damages its list of waiting jobs if it drains one with the job of a scheduler. */
 export async function mayDrain({ queue }: Subject): Promise<boolean> {
   return (await queue.getWaiting()).every(({ repeatJobKey }) => repeatJobKey === undefined);

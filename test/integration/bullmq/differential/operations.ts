@@ -342,7 +342,7 @@ const changingQueue = {
     1,
     "rateLimits",
     (g) => [g.loose(1 + g.below(4)), g.loose(g.delay())],
-    ({ queue }, max, duration) => queue.setGlobalRateLimit(max, duration),
+    known.setGlobalRateLimit,
   ),
   removeGlobalRateLimit: operation(1, "rateLimits", none, ({ queue }) =>
     queue.removeGlobalRateLimit(),
