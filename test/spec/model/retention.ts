@@ -33,7 +33,10 @@ export const retention: Feature = (model) => {
         const option = task.state === "failed" ? "failedRetentionSeconds" : "doneRetentionSeconds";
         const from = children.has(task) ? task.since : model.now;
         const own = Math.max(from + toMs(model.option(task.fields, option)), model.now);
-        const end = Math.max(ends.get(task) ?? own, neededUntil(task));
+        const known = ends.get(task);
+        // After a downtime, the retention may end before a child fails.
+        const hasEnded = known !== undefined && known < model.now && !model.shown(task);
+        const end = hasEnded ? known : Math.max(known ?? own, neededUntil(task));
         ends.set(task, end);
         deleteAfter(model, task, end);
       }
