@@ -156,7 +156,11 @@ export const leases: Feature = (model) => {
     },
 
     update() {
-      for (const task of model.tasks) {
+      // If their leases expire together, a child may fail before its parent's failure cancels it.
+      const failing = model.tasks.filter(
+        (task) => task.origin === "child" && model.shown(task)?.ending === "failed",
+      );
+      for (const task of [...failing.reverse(), ...model.tasks]) {
         if (task.state !== "leased" || !model.isDue(task.due as number)) continue;
         if (++task.crashes >= fatalCrashes(model, task))
           fail(model, task, "leaseExpiry", "crashed");
