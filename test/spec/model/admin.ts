@@ -1,5 +1,6 @@
 /** The operator's actions on tasks: cancel, purge, retry, reschedule and priority. */
 import { timeOf } from "../protocol.ts";
+import { parentOf } from "./children.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
   type FailureReason,
@@ -48,7 +49,12 @@ function doubtRevival({ origin, ending }: Task): void {
 }
 
 function purge(model: Model, tasks: readonly Task[]): number {
-  for (const task of tasks) model.move(task, "purge", "deleted");
+  // The cancel that a purged task sends takes longer to a grandchild than the purge itself.
+  const distant = tasks.filter((task) => {
+    const [parent] = parentOf(model, task) ?? [];
+    return parent && !tasks.includes(parent) && parentOf(model, parent);
+  });
+  for (const task of new Set([...distant, ...tasks])) model.move(task, "purge", "deleted");
   return tasks.length;
 }
 
