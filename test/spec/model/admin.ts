@@ -190,7 +190,18 @@ export const admin: Feature = (model) => {
       },
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
         const before = currentStates();
-        const purged = purge(model, select(params.queue, body));
+        const selected = select(params.queue, body);
+        // In another shard, the cancel of a purged parent may reach its child first.
+        const escapes = (task: Task) => {
+          const [parent] = parentOf(model, task) ?? [];
+          return (
+            parent && parent.shard !== task.shard && selected.includes(parent) && model.shown(task)
+          );
+        };
+        const purged = purge(
+          model,
+          body.ids ? selected : selected.filter((task) => !escapes(task)),
+        );
         return { purged: purged + purge(model, selectLater(params.queue, body, before)) };
       },
       "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {

@@ -182,7 +182,10 @@ export class Schedule {
       // A task that was retried meanwhile is canceled again, now or when the run starts.
       return this.tasks.some((task) => isUnfinished(task) && !isEnding(task) && isCanceled(task));
     }
-    return this.notices(at) || this.unfinished().some(isCanceled);
+    if (this.notices(at)) return true;
+    // An edit in this step may give the run another task.
+    if (this.unfinished().some(isCanceled)) this.admit(overlap);
+    return false;
   }
 
   /** Starts the oldest waiting manual run, if it is its turn. */
