@@ -53,6 +53,9 @@ export function checkBackoff({ name }: Task, chosen: number, [min, max]: [number
     throw new Difference("backoff", `${name} waits ${chosen} ms, not ${min} to ${max} ms`);
 }
 
+const hasFailed = (shown: ReturnType<Model["shown"]>) =>
+  (shown?.ending ?? shown?.state) === "failed";
+
 function fail(model: Model, task: Task, cause: Cause, reason: FailureReason): void {
   task.failureReason = reason;
   const step = stepsOf(task).steps.find((one) => one.isCause && !refuses(task, one));
@@ -158,7 +161,7 @@ export const leases: Feature = (model) => {
     update() {
       // If their leases expire together, a child may fail before its parent's failure cancels it.
       const failing = model.tasks.filter(
-        (task) => task.origin === "child" && model.shown(task)?.ending === "failed",
+        (task) => task.origin === "child" && hasFailed(model.shown(task)),
       );
       for (const task of [...failing.reverse(), ...model.tasks]) {
         if (task.state !== "leased" || !model.isDue(task.due as number)) continue;
