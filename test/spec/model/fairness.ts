@@ -11,6 +11,8 @@ const yieldMs = 250 + 20;
 export const fairness: Feature = (model) => {
   /** By queue: how often each other queue has taken a permit that it waited for, since its turn. */
   const passed = new Map<string, Map<string, number>>();
+  /** By queue: the cost of the task that has started last, which is expected of the next. */
+  const lastCosts = new Map<string, number>();
 
   /** Returns whether the tasks are in different queues with a common limit. */
   function compete(a: Task, b: Task): boolean {
@@ -34,7 +36,11 @@ export const fairness: Feature = (model) => {
       const isJustDue = ({ cause, since }: Task) => cause === "delayEnd" && since === model.now;
       const mayFollow = (other: Task) =>
         [task, other].every(isNew) && ![task, other].every(isJustDue);
-      const isRival = (other: Task) => compete(task, other) && !mayFollow(other);
+      const isForeseen = ({ queue, fields }: Task) =>
+        (fields.cost ?? 1) <= (lastCosts.get(queue) ?? 1);
+      const isRival = (other: Task) =>
+        compete(task, other) && !mayFollow(other) && isForeseen(other);
+      lastCosts.set(task.queue, task.fields.cost ?? 1);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
       passed.delete(task.queue);
       for (const queue of model.queues.keys()) {
