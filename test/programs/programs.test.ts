@@ -13,6 +13,8 @@ test("random programs behave like one run without crashes", async () => {
   for (let seed = 1; seed <= 30; seed++) await assertAgrees(await runSeed(seed));
   // A parked handler holds permits, and its task finishes on another worker.
   await assertAgrees(await runSeed(5164));
+  // A step that began after the handler's return got no second attempt.
+  await assertAgrees(await runSeed(829060262));
 });
 
 const calm: Trial = {

@@ -82,6 +82,8 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
     });
     await execution.until(isDone);
     timer.cancel();
+    // A step that has begun meanwhile gets its retries too.
+    if (!outcome.hasThrown && execution.owesCalls) return drain(execution, outcome);
   }
   execution.phase = "closed";
   const { violation } = execution;

@@ -309,7 +309,11 @@ export class StepExecution implements StepListener {
 
   /** Whether a handler that has returned must wait for `finishBranches`. */
   get owesSteps(): boolean {
-    return this.some((call) => this.isOwed(call)) || this.hasLateSteps;
+    return this.owesCalls || this.hasLateSteps;
+  }
+
+  get owesCalls(): boolean {
+    return this.some((call) => this.isOwed(call));
   }
 
   /** Resolves when the work that a handler has left behind at its return is done. */
