@@ -8,6 +8,8 @@ import type { Task } from "./task.ts";
 /** How long a waiting claim may leave a permit to another queue and then retry, in ms. */
 const yieldMs = 250 + 20;
 
+const costOf = ({ fields }: Task) => fields.cost ?? 1;
+
 export const fairness: Feature = (model) => {
   /** By queue: how often each other queue has taken a permit that it waited for, since its turn. */
   const passed = new Map<string, Map<string, number>>();
@@ -36,13 +38,15 @@ export const fairness: Feature = (model) => {
       const isJustDue = ({ cause, since }: Task) => cause === "delayEnd" && since === model.now;
       const mayFollow = (other: Task) =>
         [task, other].every(isNew) && ![task, other].every(isJustDue);
-      const isForeseen = ({ queue, fields }: Task) =>
-        (fields.cost ?? 1) <= (lastCosts.get(queue) ?? 1);
+      const isForeseen = ({ queue }: Task) =>
+        leftWaiting.every(
+          (one) => one.queue !== queue || costOf(one) <= (lastCosts.get(queue) ?? 1),
+        );
       const isRival = (other: Task) =>
         compete(task, other) && !mayFollow(other) && isForeseen(other);
-      lastCosts.set(task.queue, task.fields.cost ?? 1);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
       passed.delete(task.queue);
+      lastCosts.set(task.queue, costOf(task));
       for (const queue of model.queues.keys()) {
         const rival = rivals.find(
           (other) => other.queue === queue && other.priority >= task.priority,
