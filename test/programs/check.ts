@@ -253,9 +253,21 @@ class TaskCheck {
       const missed = pending.find(({ isCleanup, name }) => isCleanup && !this.hasFinished(name));
       if (missed) this.differ("a compensation did not run", missed.name);
       const next = pending.find(({ isCleanup }) => !isCleanup);
-      if (!next || !reference.settle(next, canceled)) return;
+      if (!next || !reference.settle(this.loopEndingBefore(next) ?? next, canceled)) return;
       await this.proceed();
     }
+  }
+
+  /** Returns the loop of a call whose round has not begun, and which a cancel may end before that. */
+  private loopEndingBefore({ name }: ReferenceCall): ReferenceCall | undefined {
+    return this.reference.pending.find((loop) => {
+      if (!loop.isLoop || !name.startsWith(`${loop.name}/`)) return false;
+      const [round] = name.slice(loop.name.length + 1).split("/");
+      const prefix = `${loop.name}/${round}/`;
+      return (
+        round !== "0" && !this.events.some((one) => "name" in one && one.name.startsWith(prefix))
+      );
+    });
   }
 
   /** Whether a step has had all its attempts. */
