@@ -80,7 +80,8 @@ export async function mayDrain({ queue }: Subject): Promise<boolean> {
  * does remove that job, a pattern's new job reuses the id of one that has started at the same time.
  */
 export async function mayUpsertScheduler({ queue }: Subject, id: string, isPattern: boolean) {
-  const own = (jobs: readonly Job[]) => jobs.filter(({ repeatJobKey }) => repeatJobKey === id);
+  const own = (jobs: readonly Job[]) =>
+    jobs.filter(({ repeatJobKey }) => repeatJobKey === String(id));
   if (isPattern && own(await queue.getJobs()).length > 1) return false;
   return !(await queue.isPaused()) || own(await queue.getWaiting()).length === 0;
 }
