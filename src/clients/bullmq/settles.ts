@@ -170,7 +170,8 @@ export class Settles {
     const command = "retryJob";
     this.checkNotCompleted(jobId, token);
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
-    const placement = { front: Boolean(lifo) && !lock.task.rank };
+    // The priority may have changed since the claim.
+    const placement = { front: Boolean(lifo) && !(await this.connection.readTask(jobId))?.rank };
     await sendFailure(failure, (fields) =>
       this.send(jobId, command, requeue(jobId, lock, fields, { placement }), null),
     );

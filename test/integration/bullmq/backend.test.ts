@@ -137,6 +137,16 @@ describe("adding jobs", concurrently, () => {
     assert.deepEqual(await claimAll(), ["lifo", "none", "one", "one with lifo", "last"]);
   });
 
+  test("lifo does nothing beside a priority that a job got while it was active", async (t) => {
+    const { add, work, claimAll } = open(t);
+    await add("retried", { lifo: true, attempts: 2 });
+    const job = (await work(null).getNextJob("token")) as Job;
+    await job.changePriority({ priority: 1 });
+    await add("one", { priority: 1 });
+    await job.moveToFailed(new Error("no"), "token");
+    assert.deepEqual(await claimAll(), ["one", "retried"]);
+  });
+
   test("the custom ids that BullMQ accepts are kept", async (t) => {
     const { queue, add } = open(t);
     for (const jobId of ["42", "a:b", "a:b:c:d"])
