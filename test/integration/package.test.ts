@@ -70,7 +70,7 @@ function installedFor(name: string): Set<string> {
   // `.peer` would also match pg, which is a peer of its own dependency pg-pool.
   const direct = `#${name} > *:not(#quorumq):not(#bullmq)`;
   const selector = `${direct}, ${direct} *`;
-  const found: { name: string }[] = JSON.parse(runsWell("npm", ["query", selector]));
+  const found: { name: string }[] = JSON.parse(runsWell("npm", ["query", "--silent", selector]));
   return new Set(found.map((one) => one.name));
 }
 
