@@ -58,7 +58,7 @@ import { KeyTimers } from "./parking/timers.ts";
 import { KeyQueueRebuild } from "./rebuild.ts";
 import { RoundRobin } from "./round-robin.ts";
 import { type KeyQueueRow, putRow } from "./rows.ts";
-import { shareOf } from "./sharing.ts";
+import { shareOf, topPriority } from "./sharing.ts";
 
 export class ShardLimiters implements Limiters, ActiveState {
   dueMs = Number.POSITIVE_INFINITY;
@@ -324,6 +324,14 @@ export class ShardLimiters implements Limiters, ActiveState {
     for (const pool of this.saving) if (pool.savesFor?.queueId === id) this.stopSaving(pool);
   }
 
+  /** Forgets the limit's costly tasks of a lower priority, which are no longer next. */
+  private stopSavingBelow(limit: Limit, priority: number): void {
+    for (const pool of this.saving) {
+      if (pool.limit === limit && pool.savesFor && pool.savesFor.priority < priority)
+        this.stopSaving(pool);
+    }
+  }
+
   /** Moves a key queue that has completed its turn to the end of the round robin. */
   endTurn(keyQueue: KeyQueue): void {
     keyQueue.taken = 0;
@@ -550,7 +558,11 @@ export class ShardLimiters implements Limiters, ActiveState {
       );
     }
     this.relink(limiter.keyQueues.values());
-    for (const limit of limiter.limits) if (!before.includes(limit)) this.beginRecount(limit);
+    for (const limit of limiter.limits) {
+      if (before.includes(limit)) continue;
+      this.beginRecount(limit);
+      this.stopSavingBelow(limit, topPriority(queue.ready));
+    }
     for (const limit of before) this.dropLimitIfUnused(limit);
     const own = this.limits.get(limitKey(queue.tenant.name, ownName));
     if (own && JSON.stringify(own.settings) !== JSON.stringify(ownRule))

@@ -59,6 +59,10 @@ const removals: Record<string, (env: Env, task: TaskName) => Promise<unknown>> =
   "is paused": (env) => env.run({ kind: "pause", tenant, queue: "a", paused: true }),
   "leaves the limit": (env) => env.run({ kind: "setQueue", tenant, queue: "a", settings: null }),
   "is overtaken": (env) => env.create("a", 1, { fairnessKey: "ann" }, 9),
+  async "is overtaken by a queue that joins the limit"(env) {
+    await env.create("c", 1, { fairnessKey: "ann" }, 6);
+    await env.run({ kind: "setQueue", tenant, queue: "c", settings: { limits: [name] } });
+  },
   expires(env) {
     env.wait(61_000);
     return env.run({ kind: "expire", limit: 100 });
@@ -79,6 +83,8 @@ for (const [what, remove] of Object.entries(removals)) {
       );
       equal(await env.claim(), 0);
       await env.create("b", 1, { fairnessKey: "ann" }, 5);
+      await env.create("d", 1, { fairnessKey: "ann" }, 5);
+      await env.run({ kind: "setQueue", tenant, queue: "d", settings: { limits: [name] } });
       equal(await env.claim("b"), 0);
       await remove(env, costly);
       equal(await env.claim("b"), 1);

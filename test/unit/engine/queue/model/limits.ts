@@ -281,7 +281,16 @@ export class ModelLimits {
   setQueue(queue: ModelQueue, settings: ModelQueue["settings"]): void {
     const before = this.limitsOf(queue);
     queue.settings = settings;
-    for (const limit of this.limitsOf(queue)) if (!before.includes(limit)) this.beginRecount(limit);
+    for (const limit of this.limitsOf(queue)) {
+      if (before.includes(limit)) continue;
+      this.beginRecount(limit);
+      const ready = this.model.tasks().filter(({ state }) => state === taskState.ready);
+      for (const pool of limit.pools.values()) {
+        const isAhead = ({ block, priority }: ModelTask) =>
+          block.queue === queue && priority > (pool.savesFor?.priority ?? 9);
+        if (ready.some(isAhead)) pool.stopSaving();
+      }
+    }
     this.queueChanged(queue);
   }
 
