@@ -176,10 +176,13 @@ export class Engine {
     this.landCheckpoint();
   }
 
-  /** Simulates a crash and a restart. @param landed - whether the pending checkpoint was written */
-  async crash(landed: boolean): Promise<void> {
+  /**
+   * Simulates a crash and a restart.
+   * @param landed - whether the pending checkpoint was written
+   * @param charged - the charges to expect afterwards
+   */
+  async crash(landed: boolean, charged = chargesOf(this.state)): Promise<void> {
     if (landed) this.pending?.batch.land();
-    const charged = chargesOf(this.state);
     await this.open();
     assert.deepEqual(chargesOf(this.state), charged, "a restart charges the same memory");
   }

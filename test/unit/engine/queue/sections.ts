@@ -14,7 +14,7 @@ import {
 import type { SectionSelection } from "../../../../src/server/features/transactions/section-scan.ts";
 import { moduleRegistry } from "../../../../src/server/node/features.ts";
 import { tenant } from "./driver.ts";
-import type { Engine } from "./engine.ts";
+import { chargesOf, type Engine } from "./engine.ts";
 
 /** It has no record reader, which lists of ids do not need. */
 function shardOf({ state, kv }: Engine): ShardData {
@@ -65,5 +65,8 @@ export async function recover(engine: Engine): Promise<void> {
   }
   for (const [key, row] of rebuilt) batch.put(keyBytes(key), row);
   batch.land();
-  await engine.crash(false);
+  // `recover` drops revoked leases.
+  const charged = chargesOf(engine.state);
+  delete charged[`${tenant} revoked_leases`];
+  await engine.crash(false, charged);
 }
