@@ -766,10 +766,11 @@ export class ShardLimiters implements Limiters, ActiveState {
     return moved;
   }
 
-  private refreshPool(pool: PermitPool): void {
+  /** @param expireMs - the queue time up to which permits are freed */
+  private refreshPool(pool: PermitPool, expireMs = this.host.counters.timeMs): void {
     const { timeMs } = this.host.counters;
     const { window, override, key, limit } = pool;
-    pool.expire(timeMs);
+    pool.expire(expireMs);
     if (override && override.untilMs > 0 && override.untilMs <= timeMs) {
       this.setOverride(pool, withoutExpired(override, timeMs));
       if (key !== null) this.keyRulesChanged(limit, [key]);
@@ -930,6 +931,13 @@ export class ShardLimiters implements Limiters, ActiveState {
   }
 
   loaded(): void {
+    // The other replicas keep a window's last permits until the pool is due. Freeing them here would
+    // drop the pool early, and leave its row behind.
+    for (const pool of this.pools) {
+      const keptMs = pool.window.lastMs + pool.rate.graceMs - 1;
+      this.refreshPool(pool, Math.min(this.host.counters.timeMs, keptMs));
+    }
+    this.pools = new Set();
     const moved = this.refreshAll();
     this.unsaved.clear();
     this.breakers.loaded();

@@ -16,6 +16,7 @@ import {
 } from "../../../../src/server/features/limits/allocation/key-state.ts";
 import {
   homeOfLimit,
+  limiterPrefixes,
   limitKey,
   totalPermitsOf,
 } from "../../../../src/server/features/limits/limiter.ts";
@@ -50,7 +51,10 @@ test("a late allocation does not restore permits that a shard has returned", () 
 });
 
 /** Sets up two shards, with waiting tasks in the second whose key's home is the first. */
-async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key: string }> {
+async function beginRemote(
+  perKey: LimitRule,
+  permits = 1,
+): Promise<{ env: MultiShardEnv; key: string }> {
   const key = keys.find((one) => homeShardOfKey(one, 2) === 0) ?? "";
   const env = new MultiShardEnv(1, 2);
   const settings = { limits: [name] };
@@ -66,7 +70,7 @@ async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key
     recount,
     keys: [],
   });
-  const part = { key, rule: ruleTagOf(totalPermitsOf(perKey)), version: 9, tasks: 1, permits: 1 };
+  const part = { key, rule: ruleTagOf(totalPermitsOf(perKey)), version: 9, tasks: 1, permits };
   await env.run(1, { kind: "setKeyAllocations", tenant, name, queueHome: -1, keys: [part] });
   await env.create(1, 4, key);
   return { env, key };
@@ -85,6 +89,26 @@ test("a restart does not change when the next task starts under a remote allocat
   env.now += 50;
   deepEqual(await env.claim(1, 1), [key]);
 });
+
+for (const rule of [{ rate: 5 }, { rate: 10, burst: 5 }]) {
+  test(`a restart does not change when an idle pool and its row are dropped: ${JSON.stringify(rule)}`, async () => {
+    const { env, key } = await beginRemote(rule, 5);
+    const engine = env.engines[1] as Engine;
+    const hasRow = () =>
+      engine.exported().has(`${limiterPrefixes.pool}${limitKey(tenant, name)}\0${key}`);
+    equal((await env.claim(1, 4)).length, 4);
+    await env.settle(1, 4);
+    // The permits have expired, but their pool is not due yet.
+    env.now += 1_500;
+    await env.run(1, { kind: "openLimits" });
+    engine.checkpoint();
+    await engine.crash(true);
+    ok(hasRow());
+    env.now += 2_000;
+    await env.run(1, { kind: "openLimits" });
+    ok(!hasRow());
+  });
+}
 
 test("a deleted limit blocks no key, and leaves no rows", async () => {
   const { env, key } = await beginRemote({ concurrency: 1 });
