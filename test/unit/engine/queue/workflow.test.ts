@@ -10,6 +10,7 @@ import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { encodeMetadata } from "../../../../src/common/base/task/metadata.ts";
 import { col, never, taskState } from "../../../../src/engine/queue/state/block.ts";
 import { encodeTaskRecord } from "../../../../src/engine/queue/state/task-record.ts";
+import { maskOf } from "../../../../src/engine/shard/queries/task-reads.ts";
 import type { NewWorkflowTask } from "../../../../src/server/features/workflows/new-tasks.ts";
 import {
   decodeWorkflowRows,
@@ -180,7 +181,8 @@ class Scenario {
     const { flow } = this;
     const named = flow.tasks.filter((task) => task.queue === queue && this.below(2) === 0);
     const what = { tenant, queue, ids: named.map((task) => this.offsetOf(task)) };
-    const outcome = await this.run({ kind: "retry", ...what, states: withCompleted ? 0xff : 0xe0 });
+    const states = maskOf(withCompleted ? null : ["failed", "canceled"]);
+    const outcome = await this.run({ kind: "retry", ...what, states });
     const selected = named.filter(
       (task) =>
         !flow.isOpen(task) &&
