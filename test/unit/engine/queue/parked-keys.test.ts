@@ -25,6 +25,11 @@ const queue = "mail";
 const residentKeys = 2;
 const keysOf = (count: number) => Array.from({ length: count }, (_, i) => `k${100 + i}`);
 
+/** Numbers the periods of `blockKeyOf`, which repeats after 4,096 keys, in the last byte. */
+function distinctBlockKeyOf(n: number): string {
+  return blockKeyOf(n, false).slice(0, -1) + String.fromCharCode(Math.floor(n / 4096));
+}
+
 class Mailing extends Driver {
   private readonly keys = new Map<string, string>();
 
@@ -38,7 +43,7 @@ class Mailing extends Driver {
     { priority = 0, delayMs = 0, max = 3, to = queue } = {},
   ): Promise<string[]> {
     const ops = keys.map((taskKey) => {
-      const key = blockKeyOf(this.keys.size + 1, false);
+      const key = distinctBlockKeyOf(this.keys.size + 1);
       this.keys.set(key, taskKey);
       const tasks = [{ payload: "", max, delayMs, runAtMs: 0 }];
       const rules = taskKey === "" ? {} : { rules: { fairnessKey: taskKey } };
@@ -52,7 +57,9 @@ class Mailing extends Driver {
         ...rules,
       } as const;
     });
-    await this.engine.run(this.now, ops);
+    for (let from = 0; from < ops.length; from += constants.entryCommands) {
+      await this.engine.run(this.now, ops.slice(from, from + constants.entryCommands));
+    }
     this.engine.check();
     return ops.map(({ key }) => key);
   }
@@ -266,8 +273,9 @@ describe("with more keys than stay in memory", () => {
     await mailing.setQueue(queue, { ordered: true });
     const heads = await mailing.create(many, { max: 1 });
     await mailing.create(many);
-    let failed = 0;
-    while (failed < many.length) failed += (await mailing.work(500, "nack")).length;
+    for (let left = many.length; left > 0; left -= 500) {
+      equal((await mailing.work(500, "nack")).length, Math.min(left, 500));
+    }
     await mailing.restart();
     equal(keyOrderOf(engine.state).residentCount, 100);
     const ids = heads.filter((_, i) => i % 2 === 0).map((key) => ({ key, offset: 0 }));
