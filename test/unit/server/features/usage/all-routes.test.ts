@@ -16,6 +16,8 @@ const roundRequests = 4;
 const roundsMax = 80;
 /** What a round may add by counters and times that need another byte. */
 const noiseBytes = 8;
+/** With several shards, a schedule cannot use `mail`, which is a single-shard queue here. */
+const scheduled = { queue: "scheduled" };
 
 /** Routes for operators belong to no tenant. */
 const writing = [...routes.values()]
@@ -57,7 +59,7 @@ async function prepare(node: StepNode): Promise<Lease> {
     id: "mail",
     tasks: [{ name: "a", queue: "w", payload: 1 }],
   });
-  await node.must("PUT /schedules/:name", "mail", { queue: "mail", payload: 1, cron: "@yearly" });
+  await node.must("PUT /schedules/:name", "mail", { ...scheduled, payload: 1, cron: "@yearly" });
   await node.must("PUT /limits/:name", "mail", { keyConcurrency: 1 });
   return lease;
 }
@@ -89,7 +91,8 @@ async function send(node: StepNode, route: HttpRoute, lease: Lease, number: numb
     Object.keys(pathSchemas).map((name) => [name, parameter(name)]),
   );
   const session = schema && "session" in schema.properties && { session: "s", sequence: 1 };
-  const body = varied({ ...example, ...session }, lease, `-${number}`) as object;
+  const queue = endpoint === "PUT /schedules/:name" && scheduled;
+  const body = varied({ ...example, ...session, ...queue }, lease, `-${number}`) as object;
   const exchange = node.product.send({ route: endpoint, params, body });
   await node.product.loop.runUntil(() => exchange.response !== null);
   assert.notEqual(exchange.response?.status, 500, endpoint);
