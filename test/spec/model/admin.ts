@@ -1,6 +1,5 @@
 /** The operator's actions on tasks: cancel, purge, retry, reschedule and priority. */
 import { timeOf } from "../protocol.ts";
-import { parentOf } from "./children.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
   type FailureReason,
@@ -12,6 +11,7 @@ import {
   type State,
   type Task,
 } from "./task.ts";
+import { parentOf } from "./task-steps.ts";
 
 /** Selects tasks by name, or else by state. */
 interface Selection {

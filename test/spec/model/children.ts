@@ -2,7 +2,7 @@
 import { cancel, rerun } from "./admin.ts";
 import type { Model } from "./model.ts";
 import { isEnding, isFinished, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
-import { finishStep, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
+import { finishStep, isPending, parentOf, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
 
 /** What follows from a request once it has moved all the tasks that it names. */
 const effects = new WeakMap<Model, (() => void)[]>();
@@ -13,15 +13,6 @@ function later(model: Model, effect: () => void): void {
 
 export function applyEffects(model: Model): void {
   for (let next = effects.get(model)?.shift(); next; next = effects.get(model)?.shift()) next();
-}
-
-/** Returns the step that refers to a child, and its task. */
-export function parentOf(model: Model, child: Task): [Task, TaskStep] | undefined {
-  for (const parent of model.tasks) {
-    const step = stepsOf(parent).steps.find((one) => one.child === child && !one.isUnlinked);
-    if (step) return [parent, step];
-  }
-  return undefined;
 }
 
 const keyNameOf = ({ queue, fields }: Task) => `${queue} ${fields.fairnessKey}`;

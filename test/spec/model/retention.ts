@@ -1,7 +1,8 @@
 /** tasks.md: finished tasks are deleted when their retention ends. */
-import { neededUntil, parentOf } from "./children.ts";
+import { neededUntil } from "./children.ts";
 import type { Feature, Model } from "./model.ts";
 import { isFinished, type Task, toMs } from "./task.ts";
+import { parentOf } from "./task-steps.ts";
 
 /** How long after the end of a short retention the product may still have the task, in ms. */
 const deletionMs = 1000;

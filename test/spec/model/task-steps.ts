@@ -214,3 +214,12 @@ export function stepsOf(task: Task): TaskSteps {
 export function replaceSteps(task: Task, steps = new TaskSteps()): void {
   byTask.set(task, steps);
 }
+
+/** Returns the step that refers to a child, and its task. */
+export function parentOf(model: Model, child: Task): [Task, TaskStep] | undefined {
+  for (const parent of model.tasks) {
+    const step = stepsOf(parent).steps.find((one) => one.child === child && !one.isUnlinked);
+    if (step) return [parent, step];
+  }
+  return undefined;
+}
