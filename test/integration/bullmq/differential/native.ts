@@ -2,7 +2,7 @@
 import { setTimeout } from "node:timers/promises";
 import { type Job, type JobsOptions, UnrecoverableError } from "bullmq";
 import type { Client } from "../../../../src/clients/typescript/index.ts";
-import { nativeWorkerId, type Subject } from "./subject.ts";
+import { nativeWorkerId, type RecordedEvent, type Subject } from "./subject.ts";
 
 export type NativeOutcome = { readonly result: unknown } | { readonly error: string };
 
@@ -12,9 +12,12 @@ const workerEvents = ["drained", "retries-exhausted"];
 /** @returns the job's id, and the events */
 export async function workNatively(subject: Subject, outcome: NativeOutcome) {
   const { client } = subject.backend;
-  const id = await (client ? workWithClient(subject, client, outcome) : work(subject, outcome));
-  const events = await subject.takeEvents();
-  return { id, events: events.filter(({ event }) => !workerEvents.includes(event)) };
+  const job = await (client ? workWithClient(subject, client, outcome) : work(subject, outcome));
+  const events = (await subject.takeEvents()).filter(({ event }) => !workerEvents.includes(event));
+  // After a native worker, a job that `keepLastIfActive` has deferred is added after the end of this one.
+  const isOwn = ({ fields }: RecordedEvent) => (fields as { jobId?: string }).jobId === job?.id;
+  if (job?.deduplicationId) events.sort((a, b) => Number(isOwn(b)) - Number(isOwn(a)));
+  return { id: job?.id, events };
 }
 
 async function work({ worker }: Subject, outcome: NativeOutcome) {
@@ -25,7 +28,7 @@ async function work({ worker }: Subject, outcome: NativeOutcome) {
     delete error.stack;
     await job?.moveToFailed(error, "native", false);
   }
-  return job?.id;
+  return job;
 }
 
 async function workWithClient({ queue }: Subject, { workers }: Client, outcome: NativeOutcome) {
@@ -47,5 +50,5 @@ async function workWithClient({ queue }: Subject, { workers }: Client, outcome: 
   const { id, leaseToken } = task;
   if ("result" in outcome) await workers.complete(id, { leaseToken, ...outcome });
   else await workers.fail(id, { leaseToken, ...outcome });
-  return job.id;
+  return job;
 }

@@ -54,8 +54,13 @@ const marker = "marker";
 const eventTimeoutMs = 60_000;
 const automaticId = /^[1-9]\d*$/;
 
+export interface RecordedEvent {
+  readonly event: string;
+  readonly fields: unknown;
+}
+
 class EventRecorder extends QueueEvents {
-  readonly recorded: { readonly event: string; readonly fields: unknown }[] = [];
+  readonly recorded: RecordedEvent[] = [];
   readonly markers = new EventEmitter();
 
   override emit(event: string, ...args: unknown[]): boolean {
@@ -148,7 +153,7 @@ export class Subject {
   }
 
   /** Returns the events since the last call. */
-  async takeEvents(): Promise<{ readonly event: string }[]> {
+  async takeEvents(): Promise<RecordedEvent[]> {
     const signal = AbortSignal.timeout(eventTimeoutMs);
     await Promise.all([
       once(this.events.markers, marker, { signal }),
