@@ -146,20 +146,24 @@ test("input that JSON.parse rejects is compared by its bytes", () => {
 });
 
 test("1 MiB is hashed in a few ms, whatever its content", () => {
+  const cpuMs = () => {
+    const { user, system } = process.cpuUsage();
+    return (user + system) / 1000;
+  };
   const pieces = ["1,", '{"a":1},', '"",', "[],", "1e300,", '{"b":1,"a":2},', "0.1,"];
   for (const piece of pieces) {
     const bytes = Buffer.from(`[${piece.repeat(Math.floor((1 << 20) / piece.length))}1]`);
     let least = Number.POSITIVE_INFINITY;
     let builtIn = Number.POSITIVE_INFINITY;
     for (let i = 0; i < iterations(10); i++) {
-      const from = performance.now();
+      const from = cpuMs();
       hashBytes(bytes, bytes.length);
-      const between = performance.now();
+      const between = cpuMs();
       JSON.parse(bytes.toString());
       least = Math.min(least, between - from);
-      builtIn = Math.min(builtIn, performance.now() - between);
+      builtIn = Math.min(builtIn, cpuMs() - between);
     }
-    // 2 to 7 ms on a quiet machine. On a busy one the built-in parser is the reference.
+    // 2 to 7 ms on a quiet machine. On a slower one the built-in parser is the reference.
     assert.ok(
       least < timeLimit(Math.max(10, 3 * builtIn)),
       `${piece} ${least} ms, built in ${builtIn} ms`,
