@@ -158,7 +158,8 @@ class TaskCheck {
   private get isUnstarted(): boolean {
     const hook = JSON.stringify(this.task.job.program.hook ?? "");
     const isOfHook = ({ name }: Attempt) => hook.includes(`"id":${name.slice(1)},`);
-    return !this.task.hasSteps && this.attempts.every(isOfHook);
+    const { state, steps } = this.task;
+    return state === "canceled" && steps?.length === 0 && this.attempts.every(isOfHook);
   }
 
   private get children(): FinalTask[] {
@@ -258,15 +259,16 @@ class TaskCheck {
     }
   }
 
-  /** Returns the loop of a call whose round has not begun, and which a cancel may end before that. */
+  /** Returns the loop of a call whose round has not begun, and which a failure may end before that. */
   private loopEndingBefore({ name }: ReferenceCall): ReferenceCall | undefined {
     return this.reference.pending.find((loop) => {
       if (!loop.isLoop || !name.startsWith(`${loop.name}/`)) return false;
       const [round] = name.slice(loop.name.length + 1).split("/");
       const prefix = `${loop.name}/${round}/`;
-      return (
-        round !== "0" && !this.events.some((one) => "name" in one && one.name.startsWith(prefix))
-      );
+      const hasBegun =
+        this.events.some((one) => "name" in one && one.name.startsWith(prefix)) ||
+        this.task.steps?.some((one) => one.startsWith(prefix));
+      return round !== "0" && this.task.state === "failed" && !hasBegun;
     });
   }
 

@@ -53,7 +53,8 @@ export interface FinalTask {
   readonly id: string;
   readonly job: Job;
   readonly state: string;
-  readonly hasSteps: boolean;
+  /** The names of its stored steps. Null if it has completed. */
+  readonly steps: readonly string[] | null;
   readonly result?: unknown;
   readonly error?: string | undefined;
 }

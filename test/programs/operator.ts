@@ -73,12 +73,12 @@ export class Operator {
     const tasks: FinalTask[] = [];
     for (const { id, payload, state, error } of await this.listTasks()) {
       const found = state === "completed" ? await this.client.tasks.getResult(id) : undefined;
-      const hasSteps = state !== "canceled" || (await this.client.tasks.steps(id)).steps.length > 0;
+      const stored = state === "completed" ? undefined : await this.client.tasks.steps(id);
       tasks.push({
         id,
         job: payload as Job,
         state,
-        hasSteps,
+        steps: stored?.steps.map(({ name }) => name) ?? null,
         result: found?.result?.result,
         error,
       });

@@ -191,12 +191,12 @@ export const admin: Feature = (model) => {
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
         const before = currentStates();
         const selected = select(params.queue, body);
-        // In another shard, the cancel of a purged parent may reach its child first.
+        // The cancel of a purged parent may move its child in a later shard out of the selected states.
         const escapes = (task: Task) => {
           const [parent] = parentOf(model, task) ?? [];
-          return (
-            parent && parent.shard !== task.shard && selected.includes(parent) && model.shown(task)
-          );
+          if (!body.states || !isUnfinished(task) || !parent) return false;
+          const { state = task.state } = model.shown(task) ?? {};
+          return parent.shard < task.shard && selected.includes(parent) && state !== task.state;
         };
         const purged = purge(
           model,

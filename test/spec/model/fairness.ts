@@ -38,10 +38,11 @@ export const fairness: Feature = (model) => {
       const isJustDue = ({ cause, since }: Task) => cause === "delayEnd" && since === model.now;
       const mayFollow = (other: Task) =>
         [task, other].every(isNew) && ![task, other].every(isJustDue);
+      const isUnderestimated = (one: Task) =>
+        costOf(one) > (lastCosts.get(one.queue) ?? 1) &&
+        model.rules.some((rules) => rules.hasRate?.(one));
       const isForeseen = ({ queue }: Task) =>
-        leftWaiting.every(
-          (one) => one.queue !== queue || costOf(one) <= (lastCosts.get(queue) ?? 1),
-        );
+        !leftWaiting.some((one) => one.queue === queue && isUnderestimated(one));
       const isRival = (other: Task) =>
         compete(task, other) && !mayFollow(other) && isForeseen(other);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];

@@ -135,6 +135,9 @@ export const limits: Feature = (model) => {
       return holds.find(({ isCertain }) => isCertain) ?? holds[0];
     },
 
+    hasRate: (task) =>
+      limitsOf(task).some((limit) => limit.windowsOf(task).some(({ hasRate }) => hasRate)),
+
     startDelay: (task) => (model.shards > 1 && limitsOf(task).length > 0 ? allocationMs : 0),
   };
 };

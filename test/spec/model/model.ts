@@ -110,6 +110,8 @@ interface Rules {
   holds?(task: Task): Hold | undefined;
   /** Returns for how many ms the product may overlook that nothing holds a task back any more. */
   startDelay?(task: Task, isWaiting: boolean): number;
+  /** Returns whether the task's cost is charged to a rate. */
+  hasRate?(task: Task): boolean;
   /** Checks that a task may be delivered as it was, before its state changes. @throws Difference */
   checkDelivery?(task: Task, delivery: Delivery, choice: Choice): void;
   /** Returns a GET route whose response the feature needs in `Model.watched`, in every step. */

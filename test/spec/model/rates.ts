@@ -32,6 +32,10 @@ export class RateWindow {
     this.model = model;
   }
 
+  get hasRate(): boolean {
+    return this.rule.rate !== undefined;
+  }
+
   /** The number of permits. Each is free again `windowMs` after its use. */
   private get permits(): number {
     return this.rule.burst ?? this.rule.rate ?? Number.POSITIVE_INFINITY;

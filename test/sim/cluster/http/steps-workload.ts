@@ -269,7 +269,7 @@ class StepsRound {
   private async checkSuspension(): Promise<string> {
     const before = [...this.events];
     const { state, waitsFor = "", runAt } = await this.api.read(this.id);
-    // The report of a child in another shard can be held up by a fault. The round must still end.
+    // The report of a child in another shard can be held up by a fault, but not lost.
     const isUnderWay =
       waitsFor === "child" && this.shardOf(this.childId ?? this.id) !== this.shardOf(this.id);
     must(
@@ -278,6 +278,10 @@ class StepsRound {
       this.id,
       waitsFor,
     );
+    const { expectations } = this.api.script.sim;
+    const expectation = `${this.id} learns of its child`;
+    if (isUnderWay && before.includes("child")) expectations.add(expectation);
+    else expectations.delete(expectation);
     must(waitsFor !== "sleep" || runAt !== undefined, "a sleep has an end", this.id);
     return state;
   }
