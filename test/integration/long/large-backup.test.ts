@@ -10,6 +10,7 @@ import { readFileSync, rmSync, statSync } from "node:fs";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createClient } from "../../../src/clients/typescript/index.ts";
+import { constants } from "../../../src/common/base/constants/index.ts";
 import { requires } from "../../prerequisites.ts";
 import { reaching } from "../cli/run.ts";
 import { type Env, entry, launchServer, makeDirectory, type Server } from "../process.ts";
@@ -82,13 +83,20 @@ function memoryMb(pid: number): number {
   return Math.round((Number(kib) * 1024) / 1e6);
 }
 
-/** Waits until a process uses less than a tenth of a core. A node is ready before its start has ended. */
+/**
+ * Waits until a node has used less than a tenth of a core in each second, for longer than the intervals of
+ * its upkeep. It is ready before the first round of that, which takes about 70 MB.
+ */
 async function untilIdle(pid: number): Promise<void> {
   const cpuTicks = () => {
     const [user, system] = readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13);
     return Number(user) + Number(system);
   };
-  for (let before = -10; cpuTicks() - before >= 10; await sleep(1_000)) before = cpuTicks();
+  for (let idleMs = 0; idleMs <= Math.max(constants.logTrimMs, constants.compactRoundMs); ) {
+    const before = cpuTicks();
+    await sleep(1_000);
+    idleMs = cpuTicks() - before < 10 ? idleMs + 1_000 : 0;
+  }
 }
 
 /** Runs a command without a time limit. @returns the peak memory of the command and of the node */
