@@ -1,5 +1,5 @@
 /** limits.md: named limits on concurrency and rate, overall and for each key. */
-import { type Call, type Feature, type Hold, type Model, mustWait } from "./model.ts";
+import { type Call, type Feature, type Hold, type Model, mayWait, mustWait } from "./model.ts";
 import { Overrides } from "./overrides.ts";
 import { type LimitRule, RateWindow } from "./rates.ts";
 import { running } from "./running.ts";
@@ -19,6 +19,8 @@ const costOf = ({ fields }: Task) => fields.cost ?? 1;
 
 class Limit {
   fields: LimitFields = {};
+  /** The step in which a rate was last added. The shards have none of its permits yet. */
+  rateAddedIn = -1;
   readonly overrides = new Map<string, Overrides>();
   private readonly model: Model;
   private readonly name: string;
@@ -71,9 +73,11 @@ class Limit {
       const { concurrency = Number.POSITIVE_INFINITY } = this.ruleOf(key);
       const count = running(model, shares).length;
       if (count >= concurrency) return mustWait(`${what} has ${count} running`);
+      const isNew = model.shards > 1 && this.rateAddedIn === model.step;
       const rivals = model.tasks.filter((other) => other.state === "ready" && shares(other));
       const cost = task.isResumed ? 0 : costOf(task);
-      return this.windowOf(key).hold(what, cost, Math.max(...rivals.map(costOf))) ?? [];
+      const hold = this.windowOf(key).hold(what, cost, Math.max(...rivals.map(costOf)));
+      return hold ?? (isNew ? mayWait(`${what} has a new rate`) : []);
     });
   }
 }
@@ -96,7 +100,10 @@ export const limits: Feature = (model) => {
       "PUT /limits/:name"(call: Call<LimitFields>) {
         const { name } = call.params;
         all.set(name, all.get(name) ?? new Limit(model, name));
-        return change(call, (limit) => Object.assign(limit, { fields: call.body }));
+        return change(call, (limit) => {
+          if (call.body.rate && !limit.fields.rate) limit.rateAddedIn = model.step;
+          limit.fields = call.body;
+        });
       },
       "DELETE /limits/:name": (call: Call) => change(call, () => all.delete(call.params.name)),
       "GET /limits/:name"({ params }: Call) {
