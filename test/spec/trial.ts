@@ -73,13 +73,14 @@ export class Trial {
 
   private async restart(downMs: number): Promise<void> {
     const { model, product } = this;
+    const crashedAt = model.now;
     product.crash();
     this.claims = [];
     product.loop.now += downMs;
     await product.start();
     await product.loop.runInstant();
     await this.observe();
-    for (const rules of model.rules) rules.restarted?.();
+    for (const rules of model.rules) rules.restarted?.(crashedAt);
     this.compare();
   }
 

@@ -27,7 +27,7 @@ interface Breaker {
   ended(task: Task, outcome: Outcome, rule: Rule): void;
   /** Called when the queue's settings were replaced. */
   setRule(rule: Rule): void;
-  restarted?(): void;
+  restarted?(crashedAt: number, openMs: number): void;
   hold(): Hold | undefined;
 }
 
@@ -72,10 +72,15 @@ function approximateBreaker(model: Model, isShared: boolean): Breaker {
   let failures = 0;
   let consecutive = 0;
   let mayBeOpenUntil: number | null = null;
+  /** The time of the last failure that may have opened it. */
+  let trippedAt = Number.NEGATIVE_INFINITY;
   let surelyOpen: { readonly from: number; readonly until: number } | null = null;
   return {
     started: (task) => void running.add(task),
-    restarted() {
+    restarted(crashedAt, openMs) {
+      // If the shards had yet to compare their counts, they do so now.
+      if (isShared && crashedAt < trippedAt + agreementMs)
+        mayBeOpenUntil = model.now + openMs + agreementMs;
       consecutive = 0;
       surelyOpen = null;
     },
@@ -101,6 +106,7 @@ function approximateBreaker(model: Model, isShared: boolean): Breaker {
         surelyOpen = { from: model.now + agreementMs, until: model.now + openMs };
       }
       if (++failures < threshold && mayBeOpenUntil === null) return;
+      trippedAt = model.now;
       mayBeOpenUntil = Math.max(mayBeOpenUntil ?? 0, model.now + openMs + agreementMs);
     },
     hold() {
@@ -142,8 +148,11 @@ export const breakers: Feature = (model) => {
       }
     },
 
-    restarted() {
-      for (const breaker of all.values()) breaker.restarted?.();
+    restarted(crashedAt) {
+      for (const [name, breaker] of all) {
+        const { breakerSeconds = 60 } = model.settings(name.split("/")[0] as string);
+        breaker.restarted?.(crashedAt, toMs(breakerSeconds));
+      }
     },
 
     settingsChanged(queue) {

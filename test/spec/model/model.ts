@@ -103,7 +103,7 @@ interface Rules {
   /** Called after a queue's settings were replaced. */
   settingsChanged?(queue: string, before: QueueSettings): void;
   /** Called after the product was restarted. */
-  restarted?(): void;
+  restarted?(crashedAt: number): void;
   /** Does whatever is due. It is called repeatedly, until no task changes any more. */
   update?(): void;
   /** Returns why a ready task cannot start now, if there is a reason. */
