@@ -7,6 +7,11 @@ import { isFinished, type Task } from "./task.ts";
 /** How long after its creation a task with an idempotency key is exempt, in ms. */
 const retryMs = 600_000;
 
+const shareSection = (a: Task, b: Task) =>
+  a.queue === b.queue &&
+  a.shard === b.shard &&
+  (a.state === "completed") === (b.state === "completed");
+
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
   const displaced = new Set<Task>();
@@ -22,6 +27,10 @@ export const retentionByCount: Feature = (model) => {
     return state === "completed" ? maxCompleted : maxFailed;
   }
 
+  const fits = (task: Task) =>
+    model.tasks.filter((other) => isFinished(other) && shareSection(task, other)).length <=
+    (maxFor(task) ?? Number.POSITIVE_INFINITY);
+
   const isKept = (task: Task) => model.rules.some((rules) => rules.keeps?.(task));
 
   /** Of the tasks that finished at once, the product chooses the oldest. */
@@ -36,10 +45,7 @@ export const retentionByCount: Feature = (model) => {
     counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
     for (const [i, task] of counted.entries()) {
       if (!model.settings(task.queue).singleShard) continue;
-      const newer = counted.slice(i + 1).filter(({ queue, shard, state }) => {
-        const isSameSection = (state === "completed") === (task.state === "completed");
-        return queue === task.queue && shard === task.shard && isSameSection;
-      });
+      const newer = counted.slice(i + 1).filter((other) => shareSection(task, other));
       if (newer.length >= (maxFor(task) ?? Number.POSITIVE_INFINITY)) displaced.add(task);
     }
   }
@@ -58,9 +64,8 @@ export const retentionByCount: Feature = (model) => {
         if (isKept(task) || task.origin === "unique") continue;
         if (neededUntil(task) > model.now) parents.add(task);
         if (parents.has(task)) continue;
-        // The request that ends a task's exemption may also remove the setting.
-        if (maxFor(task) === undefined && model.shown(task) && retriedUntil(task) === null)
-          continue;
+        // The request that ends a task's exemption may also remove or raise the setting.
+        if (fits(task) && model.shown(task) && retriedUntil(task) === null) continue;
         const end = retriedUntil(task);
         if (end === null) model.move(task, "retentionEnd", "deleted");
         else deleteAfter(model, task, end);
