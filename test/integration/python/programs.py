@@ -97,6 +97,16 @@ async def pause(ms):
     await resolved((asyncio.sleep if IS_ASYNC else time.sleep)(ms / 1000))
 
 
+async def pause_uninterrupted(ms):
+    """The checker expects a step to ignore its abort, which cancels an async function."""
+    end = time.monotonic() + ms / 1000
+    while (left := end - time.monotonic()) > 0:
+        try:
+            await pause(left * 1000)
+        except asyncio.CancelledError:
+            continue
+
+
 def queue_of(program):
     return ("hooked" if "hook" in program else "plain") + SETTINGS["suffix"]
 
@@ -209,7 +219,7 @@ class Interpreter:
         fields = {"name": name, "attempt": context.attempt, "input": value, "key": key}
         self.emit("attempt", isOutage=is_outage, worker=self.worker, **fields)
         if "ms" in node:
-            await pause(node["ms"])
+            await pause_uninterrupted(node["ms"])
         if context.attempt <= node.get("fails", 0) or (is_outage and node.get("needsService")):
             raise ERRORS[node.get("error", "Busy")](name)
         if "sends" in node:
