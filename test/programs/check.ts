@@ -121,6 +121,8 @@ class TaskCheck {
       mayBeCanceled: inherited.mayBeCanceled || all.some(({ kind }) => kind === "cancel"),
       canceledMs: Math.min(ownMs, inherited.canceledMs),
       lastAttemptMs: (name) => lastAttempt(name)?.ms,
+      isKept: (name) =>
+        !!this.restart?.steps.includes(name) && !this.restart.provisional.includes(name),
       childOf: ({ path }) => history.tasks.find(({ job }) => job.path === path),
     });
     const world: World = {
@@ -177,6 +179,7 @@ class TaskCheck {
       reference.hasEnded = true;
     };
     reference.nowMs = this.events.find(({ kind }) => kind === "start")?.ms ?? 0;
+    reference.firstSeenMs = reference.nowMs;
     if (this.isUnstarted) onEnd(canceled);
     else {
       const handled = this.interpreter.handle(new ReferenceSteps(reference));
@@ -216,6 +219,9 @@ class TaskCheck {
     const { reference } = this;
     const { name, outcome, ms } = event;
     reference.nowMs = ms;
+    const isSame = (one: TaskEvent) =>
+      one.kind === "saw" && one.task === event.task && one.name === name && one.outcome === outcome;
+    reference.firstSeenMs = this.history.events.find(isSame)?.ms ?? ms;
     const calls = event.steps.flatMap((step) => reference.calls.get(step) ?? []);
     const [first] = calls;
     if (!first) this.differ("a step was called that a single run does not call", name);

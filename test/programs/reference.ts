@@ -31,6 +31,8 @@ export interface Surroundings {
   readonly canceledMs: number;
   /** When a step's last attempt began; undefined if it had none. */
   lastAttemptMs(name: string): number | undefined;
+  /** Whether the step began before a retry, which has kept it. */
+  isKept(name: string): boolean;
   childOf(job: Job): { readonly state: string; readonly result?: unknown } | undefined;
 }
 
@@ -65,6 +67,8 @@ export class Reference {
   readonly calls = new Map<string, ReferenceCall>();
   readonly around: Surroundings;
   nowMs = 0;
+  /** When the latest outcome was first seen. After a retry this can precede `nowMs`. */
+  firstSeenMs = 0;
   /** Whether the handler can know that its task is canceled, and whether a call has thrown that. */
   isCanceled = false;
   hasThrownCancel = false;
@@ -136,6 +140,11 @@ export class ReferenceSteps implements Steps {
     return this.owner.add(this.prefix + name, this.isCleanup, rules);
   }
 
+  private startOfWait(name: string): number {
+    const { around, firstSeenMs, nowMs } = this.owner;
+    return around.isKept(this.prefix + name) ? firstSeenMs : nowMs;
+  }
+
   /** Whether a cancel ends a wait before this time. */
   private isCanceledBefore(ms: number): boolean {
     return !this.isCleanup && this.owner.around.canceledMs < ms;
@@ -168,7 +177,7 @@ export class ReferenceSteps implements Steps {
   }
 
   sleep(name: string, duration: string) {
-    const endMs = this.owner.nowMs + msOf(duration);
+    const endMs = this.startOfWait(name) + msOf(duration);
     const hasEnded = () => endMs <= this.owner.nowMs && !this.isCanceledBefore(endMs);
     return this.add(name, {
       outcomes: () => (hasEnded() ? [{ value: undefined }] : []),
@@ -178,7 +187,7 @@ export class ReferenceSteps implements Steps {
 
   waitFor(name: string, { signal, timeout }: { signal: string; timeout?: string }) {
     const { signals } = this.owner.around;
-    const startMs = this.owner.nowMs;
+    const startMs = this.startOfWait(name);
     const endMs = startMs + msOf(timeout);
     const oldest = () => signals.find((one) => one.name === signal);
     const outcomes = () => {
