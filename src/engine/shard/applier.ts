@@ -34,13 +34,13 @@ const clockCheckInterval = 8;
 /** From this many blocks on, a claim's response is sent before the settles after it are applied. */
 const earlyResponseBlocks = 8;
 
-/** A create with more groups counts as a long command. */
-const hotPathGroups = 32;
+/** A create with more tasks counts as a long command: each may have its own id, due time or queue. */
+const hotPathTasks = 32;
 
 function isHotPath(command: Command): boolean {
   const { kind } = command;
   if (kind === "settle") return !command.exceptions && !command.reports;
-  if (kind === "create") return command.groups.length <= hotPathGroups;
+  if (kind === "create") return command.count <= hotPathTasks;
   return kind === "claim";
 }
 

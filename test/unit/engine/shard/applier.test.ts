@@ -108,7 +108,7 @@ const pauseAndExpire: readonly Command[] = [
 ];
 
 /** Returns an applier that has run its first slice of an entry. */
-async function withinEntry(commands = pauseAndExpire) {
+async function withinEntry(commands = pauseAndExpire, commandMs = 0) {
   const turns: (() => void)[] = [];
   const log: string[] = [];
   const sink = (name: string) => ({
@@ -120,7 +120,7 @@ async function withinEntry(commands = pauseAndExpire) {
       registry: moduleRegistry,
       state: moduleRegistry.createState(true),
       kv: { getSync: () => undefined } as unknown as Kv,
-      clock: { monotonicMs: () => 0, wallMs: () => 0 },
+      clock: { monotonicMs: () => commandMs * log.length, wallMs: () => 0 },
       timers: { soon: (callback) => turns.push(callback), after: () => assert.fail("no timer") },
       readAhead: { dueRows: 1, readyRows: 1 },
       takeCallbacks: () => commands.map((command) => sink("tenant" in command ? "client" : "own")),
@@ -185,4 +185,16 @@ test("a claim of many blocks gets its response before the settle after it is app
     turns.shift()?.();
     assert.equal(log.length, commands.length);
   }
+});
+
+test("a slice ends after a create of many tasks that has used up its time", async () => {
+  const count = 100;
+  const createOf = (i: number): Command => {
+    const key = Buffer.from([0, 0, 0, 0, 0, 1, 0x70, i, 0x80, 0, 0, 0, 0, 0]);
+    const records = Buffer.alloc(4 * count, Buffer.from([0, 0, 1, 0]));
+    const group = { tenant: "t", queue: "q", priority: 0, key, count, records };
+    return { kind: "create", tenant: "t", count, groups: [{ ...group, isRepeatable: false }] };
+  };
+  const { log } = await withinEntry([0, 1, 2].map(createOf), 10);
+  assert.deepEqual(log, ["client"]);
 });
