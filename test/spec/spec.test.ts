@@ -284,3 +284,23 @@ test("of two tasks that become due together, the higher priority gets the permit
     ]);
   }
 });
+
+test("a costly task does not take the permits of a task of higher priority", async () => {
+  const setLimit = (rule: object) => request("PUT /limits/:name", { name: "m" }, rule);
+  const claim = (queue: string) => request(claimRoute, {}, { queues: [queue], waitSeconds: 20 });
+  for (const cost of [1, 9]) {
+    await check(1, [
+      setLimit({ concurrency: 1 }),
+      request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+      request("PUT /queues/:queue", { queue: "b" }, { limits: ["m"] }),
+      request("POST /tasks", {}, { queue: "a", payload: "first", cost }),
+      claim("a"),
+      request("POST /tasks", {}, { queue: "a", payload: "costly", cost: 9 }),
+      request("POST /tasks", {}, { queue: "b", payload: "urgent", priority: 5 }),
+      claim("a"),
+      claim("b"),
+      setLimit({ rate: 4 }),
+      { kind: "wait", ms: 4000 },
+    ]);
+  }
+});

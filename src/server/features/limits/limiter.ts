@@ -519,6 +519,9 @@ export class Limiter implements QueueLimiter {
   lastToken = 0;
   lastStartMs = 0;
   lastCost = 1;
+  /** The highest cost that is known among the ready tasks, and how many have it. Not stored either. */
+  peakCost = 1;
+  private peakTasks = 0;
   /** Caches the last lookup, since a claim makes four per block. Always an item of `keyQueues`. */
   private lastKeyQueue: KeyQueue | undefined;
   private readonly shareOf: ShareOf;
@@ -530,6 +533,14 @@ export class Limiter implements QueueLimiter {
       this.available[priority] = count;
       if (count > 0 && !queue.paused) this.claimable |= 1 << priority;
     }
+  }
+
+  /** @param count - the number of tasks with that cost that have become ready; negative if they have left */
+  countCost(cost: number, count: number): void {
+    if (count > 0 && cost > this.peakCost) [this.peakCost, this.peakTasks] = [cost, 0];
+    if (cost !== this.peakCost) return;
+    this.peakTasks += count;
+    if (this.peakTasks <= 0) [this.peakCost, this.peakTasks] = [1, 0];
   }
 
   keyQueueOf(priority: number, key: string): KeyQueue | undefined {

@@ -78,22 +78,26 @@ function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Cont
     rivals.push(rival);
   }
   if (rivals.length === 0) return Number.POSITIVE_INFINITY;
-  const byTasks = shareOfFree(pool.tasks - pool.leased, own, rivals, () => 1);
+  const byTasks = shareOfFree(pool.tasks - pool.leased, own, rivals, () => 1, 1);
   const permits = pool.permits - pool.window.total;
-  const byRate = shareOfFree(permits, own, rivals, ({ limiter }) => limiter.lastCost);
+  const costMax = Math.max(own.limiter.lastCost, own.limiter.peakCost);
+  const byRate = shareOfFree(permits, own, rivals, ({ limiter }) => limiter.lastCost, costMax);
   // The queue's tasks of lower priority compete separately.
   return Math.min(byTasks, byRate, own.open);
 }
 
+/** @param costMax - the most that one of the own tasks may cost */
 function shareOfFree(
   free: number,
   own: Contender,
   rivals: readonly Contender[],
   costOf: (contender: Contender) => number,
+  costMax: number,
 ): number {
   if (free === Number.POSITIVE_INFINITY) return free;
   let left = free;
   for (const rival of rivals) if (rival.priority > own.priority) left -= rival.open * costOf(rival);
+  const tasksMax = left < free ? Math.floor(left / costMax) : Number.POSITIVE_INFINITY;
   const equals = rivals.filter(({ priority }) => priority === own.priority);
   const part = Math.floor(left / (equals.length + 1));
   let afterTurns = left;
@@ -102,5 +106,5 @@ function shareOfFree(
     left -= Math.min(rival.open * cost, Math.max(part, cost));
     if (isAhead(rival, own)) afterTurns -= cost;
   }
-  return afterTurns > 0 ? Math.max(1, Math.floor(left / costOf(own))) : 0;
+  return afterTurns > 0 ? Math.min(tasksMax, Math.max(1, Math.floor(left / costOf(own)))) : 0;
 }

@@ -200,6 +200,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     const limiter = this.byQueue.get(block.queue);
     if (!limiter) return;
     const keyQueue = this.loadKeyQueue(block.queue, priority, key);
+    if (costOf(block) > 1) limiter.countCost(costOf(block), count);
     if (this.saving.size > 0) {
       for (const pool of [...limiter.pools, ...(keyQueue?.pools ?? [])]) {
         if (pool.savesFor && isDisplaced(pool.savesFor, block, priority, count))
