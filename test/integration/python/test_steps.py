@@ -121,6 +121,7 @@ class StepTest(StepCase):
         self.client.tasks.retry(handle.id, from_step="nothing")
         handle.result(DEADLINE)
         self.assertEqual(calls, [1, 2, 3, 4, 3, 4])
+        self.assertEqual(attempts[-1][0], f"{handle.id}.1:flaky")
 
     def test_a_saga_compensates_only_after_the_last_attempt_and_is_then_not_retried(self):
         trail, seen = [], []

@@ -108,10 +108,18 @@ function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Re
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
   if (task.state === "deleted" || !first) return { code: "not_found" };
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
+  const later = own.steps.slice(own.steps.indexOf(first));
+  const isReaction = ({ state, provisional, cleanup }: TaskStep) =>
+    cleanup || (!provisional && (state === "failed" || state === "canceled"));
+  const isWork = ({ kind, state }: TaskStep) =>
+    kind === "loop" || (state === "completed" && (kind === "run" || kind === "child"));
+  const hasActed = task.isDecided || task.ending?.isConfirmed || later.some(isReaction);
+  const keepsWork = own.steps.some((step) => isWork(step) && !later.includes(step));
+  if (!force && (task.isAbandoned || (hasActed && keepsWork)))
+    return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
-  const later = own.steps.slice(own.steps.indexOf(first));
   const dropped = own.drop((step) => later.includes(step));
   const isReopened = ({ state }: TaskStep) => state === "canceled" || (force && state === "failed");
   own.drop((step) => isReopened(step) && !reopen(model, step));

@@ -70,7 +70,10 @@ class StepContext:
     """The optional argument of a step's function."""
 
     idempotency_key: str
-    """The same in every attempt of this step. Pass it to the services that the step calls."""
+    """The same in every attempt of this step. Pass it to the services that the step calls.
+
+    It changes when a retry repeats completed or compensated steps.
+    """
     attempt: int
     """The number of this attempt of the step, starting at 1."""
 
@@ -374,8 +377,10 @@ class StepCalls:
     ) -> Item | None:
         """Calls the function. Returns None if the attempt was interrupted, and does not count."""
         link, name = self.execution.link, attempt.call.name
+        restarts = self.execution.log.restarts
+        prefix = f"{link.task.id}.{restarts}" if restarts else link.task.id
         # Keys are often sent in HTTP headers.
-        key = f"{link.task.id}:{quote(name, safe=string.punctuation + ' ')}"
+        key = f"{prefix}:{quote(name, safe=string.punctuation + ' ')}"
         try:
             attempt.signal.raise_if_aborted()
             arguments = [StepContext(key, attempt.number)] if _needs_argument(function) else []

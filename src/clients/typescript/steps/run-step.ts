@@ -26,7 +26,7 @@ class Attempt implements Work {
   #controller: AbortController | null = null;
   #output: "none" | "open" | "ended" = "none";
 
-  constructor(link: StepLink, { spec, step }: Call, seconds = 0) {
+  constructor({ link, log }: StepExecution, { spec, step }: Call, seconds = 0) {
     const { taskId, effects } = link;
     this.#link = link;
     this.#name = spec.name;
@@ -36,7 +36,8 @@ class Attempt implements Work {
     this.endsMs = this.#startMs + 1000 * seconds;
     // Keys are often sent in HTTP headers.
     const { name } = spec;
-    const key = `${taskId}:${/[^ -~]/u.test(name) ? name.replace(/[^ -~]+/gu, encodeURIComponent) : name}`;
+    const prefix = log.restarts === 0 ? taskId : `${taskId}.${log.restarts}`;
+    const key = `${prefix}:${/[^ -~]/u.test(name) ? name.replace(/[^ -~]+/gu, encodeURIComponent) : name}`;
     this.context = new RunContext(key, (step?.attempts ?? 0) + 1, this);
   }
 
@@ -130,7 +131,7 @@ export async function attemptStep(
   const { link } = execution;
   const { name } = call.spec;
   const seconds = rules.timeLimitSeconds ?? link.timeLimitSeconds;
-  const attempt = new Attempt(link, call, seconds);
+  const attempt = new Attempt(execution, call, seconds);
   execution.track(attempt);
   let value: unknown;
   try {

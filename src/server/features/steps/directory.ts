@@ -14,10 +14,12 @@ import { stepDirectoryKey, stepFlags } from "./column.ts";
 import {
   type EntryTest,
   entryCodec,
+  entryKind,
   entryState,
   hasFlag,
   isStep,
   isWaitingAt,
+  ofKind,
   type StepEntry,
   sizeOf,
   stepNamed,
@@ -99,6 +101,8 @@ export const queueOfStepRow: RowOwner = (key, read) => {
   return row && row.length >= headerBytes ? readField(asBuffer(row), headerFields.queueId) : null;
 };
 
+export const isRestartEntry = ofKind(entryKind.restart);
+
 /** Changes an entry in place. Returns false to drop it. */
 type EntryChange = (entry: StepEntry) => boolean | undefined;
 
@@ -134,6 +138,11 @@ export class StepDirectory {
   nextSequence(): number {
     this.isChanged = true;
     return ++this.header.lastSequence;
+  }
+
+  /** How often steps that have had effects were dropped. It is part of the steps' idempotency keys. */
+  get restarts(): number {
+    return this.find(isRestartEntry)?.count ?? 0;
   }
 
   /** Returns whether the task's values may grow by `bytes`. */

@@ -117,6 +117,7 @@ function endCleanup(steps: TaskSteps): null {
     isStepAt(row, at) && !hasFlag(row, at, entryFlags.isCleanup);
   if (!steps.some(isWork)) {
     // A retry starts such a task from the top, and it may then need another cleanup.
+    if (steps.header.stepCount > 0) steps.countRestart();
     steps.update(
       (row, at) => isStepAt(row, at) || isEndingEntry(row, at),
       (entry) => {

@@ -14,6 +14,7 @@
  * | wait   | the signal | discarded signals  | the signal's number    | its lead               |
  * | child  | its id     | its FAILURE_REASON | its final STATE        | its lead               |
  * | batch  | its id     |                    | see batch-waits.ts     | its lead               |
+ * | restart|            | the restarts       |                        |                        |
  * | watcher| the parent | its reports        |                        |                        |
  * | ending |            |                    | the task's RESULT then |                        |
  * | inbox  |            | unread signals     | position of the oldest | the bytes of all       |
@@ -23,7 +24,7 @@
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { type Codec, field, recordOf } from "../../../common/base/codec.ts";
 
-/** Indexes into `stepKinds` (common/base/task/steps.ts), except for the last three. */
+/** Indexes into `stepKinds` (common/base/task/steps.ts), except for the last four. */
 export const entryKind = {
   run: 0,
   loop: 1,
@@ -31,6 +32,8 @@ export const entryKind = {
   wait: 3,
   child: 4,
   batch: 5,
+  /** Exists once steps that have had effects were dropped, to run again with new idempotency keys. */
+  restart: 124,
   /** Its name is `ChildLink.id`, and its value what the task's ancestors hold (watchers.ts). */
   watcher: 125,
   ending: 126,
@@ -207,7 +210,7 @@ export function newEntry(kind: number, name: string, subject = ""): StepEntry {
 }
 
 export function isStep({ kind }: Pick<StepEntry, "kind">): boolean {
-  return kind < entryKind.watcher;
+  return kind < entryKind.restart;
 }
 
 /** Tests the entry that starts at `at`. */
@@ -215,7 +218,7 @@ export type EntryTest = (row: Buffer, at: number) => boolean;
 
 export const anyEntry: EntryTest = () => true;
 
-export const isStepAt: EntryTest = (row, at) => kindOf(row, at) < entryKind.watcher;
+export const isStepAt: EntryTest = (row, at) => kindOf(row, at) < entryKind.restart;
 
 export const isWaitingAt: EntryTest = (row, at) =>
   stateOf(row, at) === entryState.waiting && isStepAt(row, at);

@@ -26,6 +26,7 @@ import {
   unsettledFlags,
   withoutEnding,
 } from "./column.ts";
+import { isRestartEntry } from "./directory.ts";
 import { entryFlags, entryKind, entryState, type StepEntry, waitingOf, withFlag } from "./entry.ts";
 import { failedStepOf } from "./failure.ts";
 import { isInbox } from "./inbox.ts";
@@ -49,16 +50,8 @@ export function createStepHooks(state: State): Attachments {
       if (before & stepFlags.isWorking) flags |= stepFlags.isInterrupted;
       if (flags & (stepFlags.isWatched | stepFlags.hasChildren))
         informRelatives(state, block, offset, from, to);
-      if (to === taskState.removed || from === taskState.completed) {
-        // An earlier item may still need the directory of a parent.
-        const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasParts)) === 0;
-        if (isSimple) state.overlay.remove(stepDirectoryKey(stepNumberOf(block, offset)));
-        else addToBacklog(state, "delete", block, offset);
-        if (flags & stepFlags.hasRemoteLinks)
-          state.overlay.remove(remoteLinksKey(stepNumberOf(block, offset)));
-        setStepColumns(state, block, offset, 0, 0);
-        return;
-      }
+      if (to === taskState.removed || from === taskState.completed)
+        return deleteSteps(state, block, offset, to !== taskState.removed);
       if ((flags & endingFlags) === 0) flags &= ~stepFlags.isUnwound;
       if (to === taskState.completed) flags &= ~unretriableFlags;
       if (!isFinished(to) && (flags & endingFlags) === 0) flags &= ~stepFlags.isDecided;
@@ -125,6 +118,22 @@ export function createStepHooks(state: State): Attachments {
   };
 }
 
+function deleteSteps(state: State, block: TaskBlock, offset: number, runsAgain: boolean): void {
+  const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
+  const isRestart = runsAgain && (flags & stepFlags.isOpened) !== 0;
+  const restarts = isRestart ? directoryOf(state, { block, offset }).restarts : 0;
+  // An earlier item may still need the directory of a parent.
+  const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasParts)) === 0;
+  if (isSimple) state.overlay.remove(stepDirectoryKey(number));
+  else addToBacklog(state, "delete", block, offset);
+  if (flags & stepFlags.hasRemoteLinks) state.overlay.remove(remoteLinksKey(number));
+  setStepColumns(state, block, offset, 0, 0);
+  if (!isRestart) return;
+  const steps = new TaskSteps(state, block, offset);
+  steps.countRestart(restarts);
+  steps.commit();
+}
+
 /** Neither the attempt that a cancel has overtaken, nor the repetition of its step, may fail the cleanup. */
 function canFailCleanup(flags: number): boolean {
   const { isCleaningUp, isInterrupted, isEndConfirmed } = stepFlags;
@@ -161,7 +170,8 @@ const awaitedKinds = [
 function describeSteps(state: State, block: TaskBlock, offset: number): AttachmentView | null {
   const steps = new TaskSteps(state, block, offset);
   const isOpened = (steps.flags & stepFlags.isOpened) !== 0;
-  if (!isOpened && !steps.some((row, at) => !isWatcher(row, at))) return null;
+  if (!isOpened && !steps.some((row, at) => !isWatcher(row, at) && !isRestartEntry(row, at)))
+    return null;
   const current = block.get(col.STATE, offset);
   const isSuspended = (steps.flags & suspendedFlags) !== 0;
   const awaited = isSuspended ? steps.select(withFlag(entryFlags.isAwaited)) : [];

@@ -61,6 +61,7 @@ export interface LoadedSteps {
   /** The number of the directory, and its `generation`. */
   readonly number: number;
   readonly generation: number;
+  readonly restarts: number;
   readonly graceMs: number;
   /** The task's `stepFlags`. */
   readonly flags: number;
@@ -75,6 +76,7 @@ export const noSteps: LoadedSteps = {
   steps: [],
   number: 0,
   generation: 0,
+  restarts: 0,
   graceMs: 0,
   flags: 0,
   failure: null,
@@ -93,6 +95,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       steps: listOf(entryCodec),
       number: field.varint,
       generation: field.varint,
+      restarts: field.varint,
       graceMs: field.varint,
       flags: field.varint,
       failure: field.sizedOrNull,
@@ -146,6 +149,7 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
     steps: views.sort((a, b) => orderOf(a) - orderOf(b)),
     number: steps.number,
     generation: steps.header.generation,
+    restarts: steps.header.generation && steps.restarts,
     graceMs: steps.header.graceMs,
     flags: steps.flags,
     failure: ending && steps.wholeValue(ending),

@@ -24,9 +24,18 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
-import { anyEntry, entryFlags, entryKind, entryState, isStep, type StepEntry } from "./entry.ts";
+import {
+  anyEntry,
+  entryFlags,
+  entryKind,
+  entryState,
+  isStep,
+  isStepAt,
+  type StepEntry,
+} from "./entry.ts";
 import { noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
+import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
 import { notifyParents, sendToChild } from "./watchers.ts";
 
@@ -44,10 +53,10 @@ export interface RetryOptions {
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
   if (flags & unretriableFlags) {
-    const who = flags & stepFlags.isDecided ? "the task" : "the task's parent";
+    const isOwn = (flags & stepFlags.isAbandoned) === 0;
     const text =
-      `${who} has already acted on the failure, for example by a compensation: ` +
-      "retry with force to continue at the failed steps anyway, or with fromStep to repeat earlier ones";
+      `${isOwn ? "the task" : "the task's parent"} has already acted on the failure, for example by a compensation: ` +
+      `retry ${isOwn ? "it" : "the parent"} with fromStep at its first step to start over, or with force to continue anyway`;
     return new QueueError("precondition_failed", text);
   }
   const heldBy = holderIdOf(state, task);
@@ -118,6 +127,44 @@ function reopenAll(state: State, { block, offset }: TaskPlace): null {
   return null;
 }
 
+function hasWorked({ kind, state, count }: StepEntry): boolean {
+  if (kind === entryKind.loop) return count > 0 || state === entryState.completed;
+  return (kind === entryKind.run || kind === entryKind.child) && state === entryState.completed;
+}
+
+const isHandledFailure = ({ state, flags }: StepEntry) =>
+  (state === entryState.failed || state === entryState.canceled) &&
+  (flags & entryFlags.isProvisional) === 0;
+
+/** Refuses to continue with the results of earlier steps that a compensation may have undone. */
+function checkCompensation(steps: TaskSteps, first: StepEntry, dropped: readonly StepEntry[]) {
+  const { state, flags } = steps;
+  if (flags & stepFlags.isAbandoned) return rejectionOf(state, steps, flags, false);
+  const refuse = (text: string) =>
+    new QueueError("precondition_failed", text, { field: "fromStep" });
+  if (first.flags & entryFlags.isCleanup && flags & endingFlags) {
+    return refuse(
+      "the step belongs to the cleanup, and the work would continue after its compensation: " +
+        "retry without fromStep to continue the cleanup, or from the first step",
+    );
+  }
+  const hasActed =
+    flags & (stepFlags.isDecided | stepFlags.isEndConfirmed) ||
+    dropped.some((step) => isHandledFailure(step) || step.flags & entryFlags.isCleanup);
+  const isKept = (step: StepEntry) => step.sequence < first.sequence;
+  const work =
+    hasActed &&
+    steps
+      .select(isStepAt)
+      .find((step) => isKept(step) && (hasWorked(step) || step.kind === entryKind.loop));
+  if (!work) return null;
+  const name = JSON.stringify(decodeStepName(work.name));
+  return refuse(
+    `the task has acted on a failure or run a cleanup, which may have undone the earlier step ${name}: ` +
+      "retry from that step, or with force to keep its result",
+  );
+}
+
 function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): QueueError | null {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
@@ -129,18 +176,12 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
     const text = "the task is in its cleanup: cancel it with force first, or wait";
     return new QueueError("precondition_failed", text);
   }
-  const first = new TaskSteps(state, block, offset).step(options.name);
+  const stored = new TaskSteps(state, block, offset);
+  const first = stored.step(options.name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
-  if (
-    first.flags & entryFlags.isCleanup &&
-    stepFlagsOf(block, offset) & endingFlags &&
-    !options.isForced
-  ) {
-    const text =
-      "the step belongs to the cleanup, and the work would continue after its compensation: " +
-      "retry without fromStep to continue the cleanup, or from an earlier step";
-    return new QueueError("precondition_failed", text, { field: "fromStep" });
-  }
+  const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
+  const refusal = options.isForced ? null : checkCompensation(stored, first, dropped);
+  if (refusal) return refusal;
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
   if (rejection) return rejection;
   if (isDeferred(current) && !waitsForOwner(block, offset)) {
@@ -163,6 +204,8 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
       returned.push([{ ...step }, steps.wholeValue(step) ?? noBytes]);
     return false;
   });
+  // A failed step that is merely tried again keeps its key, because it may have taken effect.
+  if (dropped.some((step) => hasWorked(step) || isHandledFailure(step))) steps.countRestart();
   for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
     const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };
     addSignal(steps, wait.subject, signal, true);

@@ -261,6 +261,9 @@ export const stepResultsSchema = namedObject(
             list(stepSchema, "For open and load: the steps in the order in which they finished"),
           ),
           generation: Optional(string("For open and load: changes when a retry changes steps")),
+          restarts: Optional(
+            count("For open and load: how often a retry has dropped steps that have had effects"),
+          ),
           graceMs: Optional(count("For open and load: how long to wait before a suspension")),
           ending: Optional(endingSchema),
           isEnding: Optional(boolean("For other operations: true if the task is in its cleanup")),

@@ -24,7 +24,7 @@ import {
   suspendedFlags,
   unsettledFlags,
 } from "./column.ts";
-import { StepDirectory } from "./directory.ts";
+import { isRestartEntry, StepDirectory } from "./directory.ts";
 import {
   anyEntry,
   cancelReasons,
@@ -116,6 +116,13 @@ export class TaskSteps extends StepDirectory {
   /** Tells the workers that keep an execution of the handler that it no longer matches the steps. */
   nextGeneration(): void {
     this.header.generation = this.nextSequence();
+  }
+
+  /** Gives the steps new idempotency keys, so that services do not ignore those that run again. */
+  countRestart(before = this.restarts): void {
+    this.update(isRestartEntry, () => false);
+    this.append({ ...newEntry(entryKind.restart, ""), count: before + 1 }, null);
+    this.nextGeneration();
   }
 
   /** Writes the changes, and resumes the task if a step that it waits for has finished. */

@@ -576,7 +576,8 @@ describe("a task that runs again", () => {
     assertHas(await retry("kid"), { state: "ready" });
     assertHas(await node.task(child), { error: "PARENT_CANCELED" });
     await node.finish(await node.claim());
-    assertHas(await retry("bad"), { state: "ready" });
+    assertHas(await retry("bad"), { code: "precondition_failed" });
+    await node.must("POST /tasks/:id/retry", id, { fromStep: "bad", force: true });
     assert.equal(await node.states(id), "ok:completed");
     await node.check();
   });

@@ -278,7 +278,7 @@ for (const shards of [1, 4]) {
         await node.finish(lease, failure);
         await tree.settle();
         for (const id of [child, parent]) {
-          assert.match(String((await tree.retry(id))["error"]), /force.*fromStep/);
+          assert.match(String((await tree.retry(id))["error"]), /fromStep.*force/);
           assert.equal(await node.change("retry", id), 0);
         }
         await tree.retry(parent, { force: true });
