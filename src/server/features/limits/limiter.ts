@@ -519,9 +519,8 @@ export class Limiter implements QueueLimiter {
   lastToken = 0;
   lastStartMs = 0;
   lastCost = 1;
-  /** The highest cost that is known among the ready tasks, and how many have it. Not stored either. */
-  peakCost = 1;
-  private peakTasks = 0;
+  /** Item k counts the ready tasks that cost more than 2^(k-1) and at most 2^k. Not stored either. */
+  private readonly costCounts: number[] = [];
   /** Caches the last lookup, since a claim makes four per block. Always an item of `keyQueues`. */
   private lastKeyQueue: KeyQueue | undefined;
   private readonly shareOf: ShareOf;
@@ -537,10 +536,20 @@ export class Limiter implements QueueLimiter {
 
   /** @param count - the number of tasks with that cost that have become ready; negative if they have left */
   countCost(cost: number, count: number): void {
-    if (count > 0 && cost > this.peakCost) [this.peakCost, this.peakTasks] = [cost, 0];
-    if (cost !== this.peakCost) return;
-    this.peakTasks += count;
-    if (this.peakTasks <= 0) [this.peakCost, this.peakTasks] = [1, 0];
+    const k = Math.ceil(Math.log2(cost));
+    // A task that was ready before this limiter existed is not counted.
+    this.costCounts[k] = Math.max(0, (this.costCounts[k] ?? 0) + count);
+  }
+
+  /** An upper bound of the costs that `countCost` knows. */
+  get peakCost(): number {
+    return (
+      2 **
+      Math.max(
+        0,
+        this.costCounts.findLastIndex((count) => count > 0),
+      )
+    );
   }
 
   keyQueueOf(priority: number, key: string): KeyQueue | undefined {
