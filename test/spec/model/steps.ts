@@ -113,7 +113,14 @@ function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Re
     cleanup || (!provisional && (state === "failed" || state === "canceled"));
   const isWork = ({ kind, state }: TaskStep) =>
     kind === "loop" || (state === "completed" && (kind === "run" || kind === "child"));
-  const hasActed = task.isDecided || task.ending?.isConfirmed || later.some(isReaction);
+  const hasWorkedAfterTimeout = later.some(
+    (step, i) =>
+      isWork(step) &&
+      (step.state === "completed" || (step.rounds ?? 0) > 0) &&
+      later.slice(0, i).some(({ state }) => state === "timed_out"),
+  );
+  const hasActed =
+    task.isDecided || task.ending?.isConfirmed || later.some(isReaction) || hasWorkedAfterTimeout;
   const keepsWork = own.steps.some((step) => isWork(step) && !later.includes(step));
   if (!force && (task.isAbandoned || (hasActed && keepsWork)))
     return { code: "precondition_failed" };

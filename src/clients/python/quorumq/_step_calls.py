@@ -72,7 +72,7 @@ class StepContext:
     idempotency_key: str
     """The same in every attempt of this step. Pass it to the services that the step calls.
 
-    It changes when a retry repeats completed or compensated steps.
+    It changes when a retry repeats the step after it had completed or was compensated.
     """
     attempt: int
     """The number of this attempt of the step, starting at 1."""
@@ -377,7 +377,8 @@ class StepCalls:
     ) -> Item | None:
         """Calls the function. Returns None if the attempt was interrupted, and does not count."""
         link, name = self.execution.link, attempt.call.name
-        restarts = self.execution.log.restarts
+        numbers = self.execution.log.restarts
+        restarts = numbers.get(name, numbers.get(""))
         prefix = f"{link.task.id}.{restarts}" if restarts else link.task.id
         # Keys are often sent in HTTP headers.
         key = f"{prefix}:{quote(name, safe=string.punctuation + ' ')}"

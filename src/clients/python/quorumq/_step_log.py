@@ -121,8 +121,8 @@ class StepLog:
         """The names that the handler has called."""
         self.generation: str | None = None
         """None until the steps have been opened."""
-        self.restarts = 0
-        """How often a retry has dropped steps that have had effects."""
+        self.restarts: dict[str, int] = {}
+        """The numbers in idempotency keys: by the name of a step, or "" for all others."""
         self.ending: Json | None = None
         self.grace_seconds = 0.0
         """How long after the last delivery the task may be suspended."""
@@ -140,7 +140,7 @@ class StepLog:
         steps = response["steps"]
         if self.generation is None:
             self.generation = response["generation"]
-            self.restarts = response.get("restarts", 0)
+            self.restarts = response.get("restarts", {})
             self.grace_seconds = response.get("graceMs", 0) / 1000
             self.pinned = next((one["name"] for one in steps if one.get("pinned")), None)
             self._opened_order = max((one.get("order", 0) for one in steps), default=0)

@@ -18,7 +18,7 @@ export interface StepContext {
   /**
    * The task's id and the step's name, joined by a colon. It is the same in every attempt, so an
    * external system can use it to ignore a repeated call. Characters beyond ASCII are percent-encoded.
-   * After the n-th retry that repeats completed or compensated steps, the id is followed by `.n`.
+   * When a retry repeats the step after it had completed or was compensated, `.<number>` follows the id.
    */
   readonly idempotencyKey: string;
   /** The number of this attempt of the step, starting at 1. */

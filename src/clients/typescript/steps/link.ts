@@ -57,7 +57,7 @@ export interface StepResponse {
   /** In the order in which they finished. */
   readonly steps?: readonly StoredStep[];
   readonly generation?: string;
-  readonly restarts?: number;
+  readonly restarts?: Readonly<Record<string, number>>;
   readonly graceMs?: number;
   readonly ending?: Ending;
 }

@@ -36,7 +36,8 @@ class Attempt implements Work {
     this.endsMs = this.#startMs + 1000 * seconds;
     // Keys are often sent in HTTP headers.
     const { name } = spec;
-    const prefix = log.restarts === 0 ? taskId : `${taskId}.${log.restarts}`;
+    const restarts = log.restarts?.get(name) ?? log.restarts?.get("");
+    const prefix = restarts ? `${taskId}.${restarts}` : taskId;
     const key = `${prefix}:${/[^ -~]/u.test(name) ? name.replace(/[^ -~]+/gu, encodeURIComponent) : name}`;
     this.context = new RunContext(key, (step?.attempts ?? 0) + 1, this);
   }

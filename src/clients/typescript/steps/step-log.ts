@@ -20,8 +20,8 @@ export function startOf({ sequence, order }: StoredStep): number {
 export class StepLog {
   /** Null until the steps have been opened. */
   generation: string | null = null;
-  /** How often a retry has dropped steps that have had effects. */
-  restarts = 0;
+  /** The numbers in idempotency keys: by the name of a step, or "" for all others. */
+  restarts: ReadonlyMap<string, number> | null = null;
   ending: Ending | null = null;
   /** How long after the last delivery the task may be suspended, in ms. */
   graceMs = 0;
@@ -89,7 +89,7 @@ export class StepLog {
     this.steps.clear();
     this.cursor = 0;
     this.generation = response.generation ?? "";
-    this.restarts = response.restarts ?? 0;
+    this.restarts = response.restarts ? new Map(Object.entries(response.restarts)) : null;
     this.graceMs = response.graceMs ?? 0;
     this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
     this.late = steps.filter(({ leadMs }) => leadMs !== undefined);

@@ -101,6 +101,12 @@ export const queueOfStepRow: RowOwner = (key, read) => {
   return row && row.length >= headerBytes ? readField(asBuffer(row), headerFields.queueId) : null;
 };
 
+/**
+ * The numbers in the idempotency keys of steps. That of "" counts how often steps that have had effects
+ * were dropped. A step that may have taken effect without completing keeps an earlier one under its name.
+ */
+export type Restarts = ReadonlyMap<string, number>;
+
 export const isRestartEntry = ofKind(entryKind.restart);
 
 /** Changes an entry in place. Returns false to drop it. */
@@ -140,9 +146,8 @@ export class StepDirectory {
     return ++this.header.lastSequence;
   }
 
-  /** How often steps that have had effects were dropped. It is part of the steps' idempotency keys. */
-  get restarts(): number {
-    return this.find(isRestartEntry)?.count ?? 0;
+  get restarts(): Restarts {
+    return new Map(this.select(isRestartEntry).map(({ name, count }) => [name, count]));
   }
 
   /** Returns whether the task's values may grow by `bytes`. */

@@ -32,7 +32,7 @@ export const entryKind = {
   wait: 3,
   child: 4,
   batch: 5,
-  /** Exists once steps that have had effects were dropped, to run again with new idempotency keys. */
+  /** See `Restarts` (directory.ts). The entry without a name has the task's count. */
   restart: 124,
   /** Its name is `ChildLink.id`, and its value what the task's ancestors hold (watchers.ts). */
   watcher: 125,

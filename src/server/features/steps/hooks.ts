@@ -120,15 +120,14 @@ export function createStepHooks(state: State): Attachments {
 
 function deleteSteps(state: State, block: TaskBlock, offset: number, runsAgain: boolean): void {
   const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
-  const isRestart = runsAgain && (flags & stepFlags.isOpened) !== 0;
-  const restarts = isRestart ? directoryOf(state, { block, offset }).restarts : 0;
+  const restarts = runsAgain ? directoryOf(state, { block, offset }).restarts : null;
   // An earlier item may still need the directory of a parent.
   const isSimple = (flags & (stepFlags.hasChildren | stepFlags.hasParts)) === 0;
   if (isSimple) state.overlay.remove(stepDirectoryKey(number));
   else addToBacklog(state, "delete", block, offset);
   if (flags & stepFlags.hasRemoteLinks) state.overlay.remove(remoteLinksKey(number));
   setStepColumns(state, block, offset, 0, 0);
-  if (!isRestart) return;
+  if (!restarts || (restarts.size === 0 && (flags & stepFlags.isOpened) === 0)) return;
   const steps = new TaskSteps(state, block, offset);
   steps.countRestart(restarts);
   steps.commit();

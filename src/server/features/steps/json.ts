@@ -80,7 +80,8 @@ export function loadedJson(call: HttpCall, loaded: LoadedSteps): string {
   const { steps, number, generation, flags, failure } = loaded;
   let json = `{"steps":[${steps.map((step) => stepJson(call, step)).join()}]`;
   json += `,"generation":"${number}-${generation}"`;
-  if (loaded.restarts > 0) json += `,"restarts":${loaded.restarts}`;
+  if (loaded.restarts.length > 0)
+    json += `,"restarts":{${loaded.restarts.map(({ name, count }) => `${quoted(name)}:${count}`).join()}}`;
   if (loaded.graceMs > 0) json += `,"graceMs":${loaded.graceMs}`;
   const state = endingOf(flags);
   if (state === null) return `${json}}`;

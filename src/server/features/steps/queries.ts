@@ -25,6 +25,7 @@ import { batchBlocksPrefix, batchesOf, blockKeyOfEntry } from "../batches/state.
 import { batchWaitsPrefix, numberOfBatchWait } from "./batch-waits.ts";
 import { createdChildrenTopic } from "./children.ts";
 import { checkHolder } from "./commands.ts";
+import { isRestartEntry } from "./directory.ts";
 import {
   entryCodec,
   entryFlags,
@@ -61,7 +62,7 @@ export interface LoadedSteps {
   /** The number of the directory, and its `generation`. */
   readonly number: number;
   readonly generation: number;
-  readonly restarts: number;
+  readonly restarts: readonly StepEntry[];
   readonly graceMs: number;
   /** The task's `stepFlags`. */
   readonly flags: number;
@@ -76,7 +77,7 @@ export const noSteps: LoadedSteps = {
   steps: [],
   number: 0,
   generation: 0,
-  restarts: 0,
+  restarts: [],
   graceMs: 0,
   flags: 0,
   failure: null,
@@ -95,7 +96,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       steps: listOf(entryCodec),
       number: field.varint,
       generation: field.varint,
-      restarts: field.varint,
+      restarts: listOf(entryCodec),
       graceMs: field.varint,
       flags: field.varint,
       failure: field.sizedOrNull,
@@ -149,7 +150,7 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
     steps: views.sort((a, b) => orderOf(a) - orderOf(b)),
     number: steps.number,
     generation: steps.header.generation,
-    restarts: steps.header.generation && steps.restarts,
+    restarts: steps.header.generation === 0 ? noSteps.restarts : steps.select(isRestartEntry),
     graceMs: steps.header.graceMs,
     flags: steps.flags,
     failure: ending && steps.wholeValue(ending),

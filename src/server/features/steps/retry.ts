@@ -1,4 +1,5 @@
 /** The retry of one task, which can also drop steps, or reopen those that it has acted on. */
+import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
@@ -31,6 +32,7 @@ import {
   entryState,
   isStep,
   isStepAt,
+  ofKind,
   type StepEntry,
 } from "./entry.ts";
 import { noBytes } from "./failure.ts";
@@ -136,6 +138,24 @@ const isHandledFailure = ({ state, flags }: StepEntry) =>
   (state === entryState.failed || state === entryState.canceled) &&
   (flags & entryFlags.isProvisional) === 0;
 
+/** Returns the steps that keep their idempotency keys, because they may have taken effect; null = all. */
+function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): string[] | null {
+  const hasCleanedUp = (steps.flags & stepFlags.isEndConfirmed) !== 0;
+  const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
+  if (lastWork === 0 && !hasCleanedUp) return null;
+  const isUndone = (step: StepEntry) =>
+    isHandledFailure(step) && (hasCleanedUp || step.sequence < lastWork);
+  const renewed = dropped.filter((step) => hasWorked(step) || isUndone(step));
+  const loops = renewed.filter(({ kind }) => kind === entryKind.loop);
+  const earlier = [...steps.restarts.keys()].filter(
+    (name) => name !== "" && !loops.some((loop) => name.startsWith(`${loop.name}/`)),
+  );
+  const open = steps.select(ofKind(entryKind.run)).filter((step) => !hasWorked(step));
+  const kept = new Set([...earlier, ...open.map(({ name }) => name)]);
+  for (const { name } of renewed) kept.delete(name);
+  return [...kept].slice(-constants.stepsPerTask);
+}
+
 /** Refuses to continue with the results of earlier steps that a compensation may have undone. */
 function checkCompensation(steps: TaskSteps, first: StepEntry, dropped: readonly StepEntry[]) {
   const { state, flags } = steps;
@@ -148,7 +168,9 @@ function checkCompensation(steps: TaskSteps, first: StepEntry, dropped: readonly
         "retry without fromStep to continue the cleanup, or from the first step",
     );
   }
+  const timeout = dropped.findIndex((step) => step.state === entryState.timedOut);
   const hasActed =
+    (timeout >= 0 && dropped.slice(timeout).some(hasWorked)) ||
     flags & (stepFlags.isDecided | stepFlags.isEndConfirmed) ||
     dropped.some((step) => isHandledFailure(step) || step.flags & entryFlags.isCleanup);
   const isKept = (step: StepEntry) => step.sequence < first.sequence;
@@ -160,7 +182,7 @@ function checkCompensation(steps: TaskSteps, first: StepEntry, dropped: readonly
   if (!work) return null;
   const name = JSON.stringify(decodeStepName(work.name));
   return refuse(
-    `the task has acted on a failure or run a cleanup, which may have undone the earlier step ${name}: ` +
+    `the task has acted on a failure or a timeout, or run a cleanup, which may have undone the earlier step ${name}: ` +
       "retry from that step, or with force to keep its result",
   );
 }
@@ -182,6 +204,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
   const refusal = options.isForced ? null : checkCompensation(stored, first, dropped);
   if (refusal) return refusal;
+  const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
   if (rejection) return rejection;
   if (isDeferred(current) && !waitsForOwner(block, offset)) {
@@ -204,8 +227,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
       returned.push([{ ...step }, steps.wholeValue(step) ?? noBytes]);
     return false;
   });
-  // A failed step that is merely tried again keeps its key, because it may have taken effect.
-  if (dropped.some((step) => hasWorked(step) || isHandledFailure(step))) steps.countRestart();
+  if (keptKeys) steps.countRestart(steps.restarts, keptKeys);
   for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
     const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };
     addSignal(steps, wait.subject, signal, true);

@@ -262,7 +262,9 @@ export const stepResultsSchema = namedObject(
           ),
           generation: Optional(string("For open and load: changes when a retry changes steps")),
           restarts: Optional(
-            count("For open and load: how often a retry has dropped steps that have had effects"),
+            Type.Record(Type.String(), count("The number in an idempotency key"), {
+              description: 'For open and load: by the name of a step, or "" for all others',
+            }),
           ),
           graceMs: Optional(count("For open and load: how long to wait before a suspension")),
           ending: Optional(endingSchema),

@@ -118,10 +118,17 @@ export class TaskSteps extends StepDirectory {
     this.header.generation = this.nextSequence();
   }
 
-  /** Gives the steps new idempotency keys, so that services do not ignore those that run again. */
-  countRestart(before = this.restarts): void {
+  /**
+   * Gives the steps new idempotency keys, so that services do not ignore those that run again.
+   * @param kept - the steps that keep their keys
+   */
+  countRestart(before = this.restarts, kept: Iterable<string> = []): void {
+    const count = before.get("") ?? 0;
+    const add = (name: string, own: number) =>
+      this.append({ ...newEntry(entryKind.restart, name), count: own }, null);
     this.update(isRestartEntry, () => false);
-    this.append({ ...newEntry(entryKind.restart, ""), count: before + 1 }, null);
+    add("", count + 1);
+    for (const name of kept) add(name, before.get(name) ?? count);
     this.nextGeneration();
   }
 

@@ -368,7 +368,7 @@ function retryChild(steps: TaskSteps, linkId: string): string | null {
   steps.commit();
   if (retryTasks(state, [{ block, offsets: [offset] }])[0] === 0) return null;
   if (steps.flags & unretriableFlags)
-    return "the child has already acted on its failure: retry it with force, or with fromStep at its first step";
+    return "the child has already acted on its failure: retry it with force, or the parent with fromStep";
   const holder = holderIdOf(state, steps);
   if (holder) return `the child cannot run again, because the task ${holder} holds its unique key`;
   return block.isSuperseded(offset)

@@ -62,3 +62,51 @@ test("a failed step that may have taken effect keeps its key", async (t) => {
     assert.equal(shipments[1], shipments[0]);
   }
 });
+
+test("such a step keeps its key when steps before or after it are repeated", async (t) => {
+  for (const fromStep of ["lookup", "mail"]) {
+    const keys = { lookup: [] as string[], charge: [] as string[], mail: [] as string[] };
+    const { handle, advance, client } = await startTask(t, async ({ step }) => {
+      await step.run("lookup", ({ idempotencyKey }) => keys.lookup.push(idempotencyKey));
+      const charge = ({ idempotencyKey }: StepContext) => {
+        if (keys.charge.push(idempotencyKey) <= 3) throw new Error("timeout");
+      };
+      await Promise.all([
+        step.run("charge", charge, { maxAttempts: 9, backoffPolicy: "fixed", backoffSeconds: 600 }),
+        step
+          .sleep("pause", "1s")
+          .then(() => step.run("mail", ({ idempotencyKey }) => keys.mail.push(idempotencyKey))),
+      ]);
+    });
+    for (let i = 0; i < 2; i++) {
+      await advance("1m");
+      await client.tasks.retry(handle.id, { fromStep });
+    }
+    await advance("1h");
+    assert.deepEqual(keys.charge, Array(4).fill(`${handle.id}:charge`));
+    assert.equal(new Set(keys.mail).size, 3);
+  }
+});
+
+test("a retry from a wait does not keep a charge that its timeout has refunded", async (t) => {
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", () => null);
+    const approval = await step.waitFor("approval", { timeout: "1s" });
+    await step.run(approval ? "ship" : "refund", () => null);
+  });
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "approval" }), /"charge"/u);
+});
+
+test("a run without steps does not bring back the keys of the run before it", async (t) => {
+  const keys: string[] = [];
+  let runs = 0;
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    if (++runs !== 2) await step.run("charge", ({ idempotencyKey }) => keys.push(idempotencyKey));
+  });
+  for (let i = 0; i < 3; i++) {
+    await advance("1s");
+    if (i < 2) await client.tasks.retry(handle.id);
+  }
+  assert.equal(new Set(keys).size, 2);
+});
