@@ -304,3 +304,18 @@ test("a costly task does not take the permits of a task of higher priority", asy
     ]);
   }
 });
+
+test("a claim of several queues leaves a key's permit to a higher priority", async () => {
+  const setLimit = (rule: object) => request("PUT /limits/:name", { name: "m" }, rule);
+  await check(1, [
+    setLimit({ concurrency: 0 }),
+    ...[..."abc"].map((queue) => request("PUT /queues/:queue", { queue }, { limits: ["m"] })),
+    request("POST /tasks", {}, { queue: "a", payload: "free" }),
+    request("POST /tasks", {}, { queue: "c", payload: "keyless", priority: 5 }),
+    request("POST /tasks", {}, { queue: "c", payload: "low", fairnessKey: "x" }),
+    request("POST /tasks", {}, { queue: "b", payload: "urgent", fairnessKey: "x", priority: 9 }),
+    request(claimRoute, {}, { queues: ["a", "c"], waitSeconds: 3 }),
+    request(claimRoute, {}, { queues: ["b"], waitSeconds: 3 }),
+    setLimit({ keyConcurrency: 1 }),
+  ]);
+});

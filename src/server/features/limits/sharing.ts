@@ -38,7 +38,13 @@ export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): n
     const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf);
     share = Math.min(share, shareOfPool(pool, own, rivals));
   }
-  // A claim takes the next key first. Its other keys are not limited by that key's permits.
+  // Only the next key is checked, so a claim must stop after it if another queue may be ahead of a later one.
+  const lowest = limiter.open.findIndex((count) => count > 0);
+  for (const { settings, limiters } of limiter.keyQueues.size > 0 ? limiter.limits : []) {
+    if (settings?.perKey === undefined) continue;
+    for (const { priority } of rivalsOf(own, limiters, queueContender, wantedOf))
+      if (priority > lowest) share = Math.min(share, 1);
+  }
   const [next] = limiter.roundRobins[own.priority]?.values() ?? [];
   if (!next) return share;
   for (const pool of next.pools) {

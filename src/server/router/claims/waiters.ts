@@ -409,6 +409,23 @@ export class Waiters implements WaiterOwner {
     }
   }
 
+  /**
+   * Returns a claim's queues without those that must leave their permits to others, and lowers its count
+   * to the shares of the rest. The command would take from all of them, not only from `chosen`.
+   */
+  private queuesInTurn(waiter: Waiter, source: WorkSource, chosen: WorkQueue) {
+    const { tenant, queues } = waiter.request;
+    if (queues === null || queues.length === 1 || !this.deps.hasLimits(tenant, anyQueue))
+      return queues;
+    return queues.filter((name) => {
+      const queue = source.tenant(tenant)?.queues.get(name);
+      if (!queue?.limiter || queue === chosen || this.available(queue) <= 0) return true;
+      const share = this.shareOf(source, queue, queues);
+      if (share > 0) waiter.count = Math.min(waiter.count, share);
+      return share > 0;
+    });
+  }
+
   private send(
     waiter: Waiter,
     { source, queue, share, isLast = false }: Omit<Candidate, "priority"> & { isLast?: boolean },
@@ -420,11 +437,12 @@ export class Waiters implements WaiterOwner {
     waiter.source = source;
     waiter.queue = queue;
     waiter.count = Math.min(request.count, share ?? request.count);
+    const queues = this.queuesInTurn(waiter, source, queue);
     this.reserved.set(queue, (this.reserved.get(queue) ?? 0) + waiter.count);
     const command: ClaimCommand = {
       kind: "claim",
       tenant: request.tenant,
-      queues: request.queues,
+      queues,
       count: waiter.count,
       bytesMax: request.bytesMax,
       leaseMs: request.leaseMs,
