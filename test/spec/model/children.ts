@@ -65,6 +65,22 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
   cancelForParent(model, child);
 }
 
+/** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
+export function hasCompensated(task: Task): boolean {
+  const isOpen = (step: TaskStep) => step.provisional && step.hasCompensated;
+  return task.isDecided || (!task.ending?.isConfirmed && stepsOf(task).steps.some(isOpen));
+}
+
+/** A cleanup step makes the failures of the children before it final. */
+export function noteCleanup(model: Model, task: Task): void {
+  for (const step of task.ending ? [] : stepsOf(task).steps) {
+    const isOpenChild = step.kind === "child" && (isPending(step) || step.provisional);
+    if (step.cleanup || !isOpenChild) continue;
+    if (step.provisional) abandon(model, step);
+    Object.assign(step, { precedesCleanup: true, provisional: undefined });
+  }
+}
+
 const isEnded = (parent: Task, step: TaskStep) =>
   refuses(parent, step) || parent.state === "canceled";
 
@@ -78,8 +94,12 @@ function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task
   const seconds =
     childState === "failed" ? model.option(child.fields, "failedRetentionSeconds") : 0;
   step.retainedUntil = Math.max(seconds && model.now + toMs(seconds), neededUntil(child));
+  step.hasCompensated =
+    (childState === "failed" || child.state === "canceled") && hasCompensated(child);
   const isFinal =
-    step.cancelReason === "handler" || (refuses(parent, step) && parent.ending?.isConfirmed);
+    (step.precedesCleanup && step.state === "failed") ||
+    step.cancelReason === "handler" ||
+    (refuses(parent, step) && parent.ending?.isConfirmed);
   if (isFinal) step.provisional = undefined;
   if (isFinal || parent.isAbandoned) later(model, () => abandon(model, step));
 }
@@ -105,7 +125,7 @@ export function reopen({ now }: Model, step: TaskStep): boolean {
   Object.assign(step, { state: "waiting", finishedAt: undefined, provisional: undefined });
   if (step.kind !== "child") return step.kind !== "run" && step.until !== undefined;
   Object.assign(step, { childState: undefined, childFailureReason: undefined });
-  step.cancelReason = undefined;
+  Object.assign(step, { cancelReason: undefined, precedesCleanup: false, hasCompensated: false });
   step.until = step.timeoutMs === undefined ? undefined : now + step.timeoutMs;
   return step.child !== undefined;
 }

@@ -1,6 +1,6 @@
 /** step-protocol.md: the items of `POST /tasks/steps`. */
 import { timeOf } from "../protocol.ts";
-import { cancelChild, createChild } from "./children.ts";
+import { cancelChild, createChild, noteCleanup } from "./children.ts";
 import { confirm, type Finish, finishHandler } from "./cleanup.ts";
 import { backoffRange, checkBackoff, type Holder, holdsLease, leaseOf } from "./leases.ts";
 import type { Expected, Model } from "./model.ts";
@@ -169,10 +169,13 @@ function cancel({ model, task }: ItemCall, step: TaskStep): Expected {
 function checkpoint({ model, task, item }: ItemCall, loop: TaskStep): Expected {
   const { rounds = 0, result } = item;
   const prefixes = Array.from({ length: rounds }, (_, round) => `${loop.name}/${round}/`);
-  stepsOf(task).drop(({ name }) => prefixes.some((prefix) => name.startsWith(prefix)));
+  const dropped = stepsOf(task).drop(({ name }) =>
+    prefixes.some((prefix) => name.startsWith(prefix)),
+  );
   if (!isPending(loop) || (loop.rounds ?? 0) >= rounds) return noStep;
   add(task, loop);
   Object.assign(loop, { state: "running", rounds, result });
+  loop.hasCompensated ||= dropped.some((step) => step.cleanup || step.hasCompensated);
   if (item.done) finishStep(model, loop, "completed");
   return recordProgress(task);
 }
@@ -277,7 +280,10 @@ function apply(call: ItemCall): Expected {
   const [kind, act] = stepOps[op as keyof typeof stepOps];
   const fresh: TaskStep = { name, kind, state: "waiting", cleanup, startedAt: model.now };
   const step = stepsOf(task).named(name) ?? fresh;
-  return step.kind === kind ? act(call, step) : { code: "invalid_argument" };
+  if (step.kind !== kind) return { code: "invalid_argument" };
+  const expected = act(call, step);
+  if (cleanup && exists(task, fresh)) noteCleanup(model, task);
+  return expected;
 }
 
 export function executeItem(model: Model, item: Item, response: ItemResult = {}): Expected {

@@ -3,6 +3,7 @@ import { rerunOne } from "./admin.ts";
 import {
   abandon,
   applyEffects,
+  hasCompensated,
   heal,
   reopen,
   reopenInParent,
@@ -101,6 +102,30 @@ function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | 
   return refusal;
 }
 
+/** Returns whether dropping the task's last steps could keep work that was undone, or lose a compensation. */
+function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boolean {
+  const isReaction = (step: TaskStep) =>
+    step.cleanup ||
+    step.hasCompensated ||
+    (!step.provisional && (step.state === "failed" || step.state === "canceled"));
+  const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
+    rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
+  const timeout = later.findIndex(({ state }) => state === "timed_out");
+  const hasActed =
+    task.isDecided ||
+    task.ending?.isConfirmed ||
+    later.some(isReaction) ||
+    (timeout >= 0 && later.slice(timeout).some(hasWorked));
+  if (task.isAbandoned || later.some((step) => step.cleanup && step.provisional)) return true;
+  if (!hasActed)
+    return (
+      !!later[0]?.provisional && later.some((step) => step.kind === "child" && hasWorked(step))
+    );
+  const isKept = (step: TaskStep) =>
+    (step.kind === "loop" || hasWorked(step)) && !later.includes(step);
+  return stepsOf(task).steps.some(isKept) || parentOf(model, task) !== undefined;
+}
+
 function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Retry): Expected {
   if (fromStep === undefined) return retryFinished(model, task, force);
   const own = stepsOf(task);
@@ -109,21 +134,7 @@ function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Re
   if (task.state === "deleted" || !first) return { code: "not_found" };
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));
-  const isReaction = ({ state, provisional, cleanup }: TaskStep) =>
-    cleanup || (!provisional && (state === "failed" || state === "canceled"));
-  const isWork = ({ kind, state }: TaskStep) =>
-    kind === "loop" || (state === "completed" && (kind === "run" || kind === "child"));
-  const hasWorkedAfterTimeout = later.some(
-    (step, i) =>
-      isWork(step) &&
-      (step.state === "completed" || (step.rounds ?? 0) > 0) &&
-      later.slice(0, i).some(({ state }) => state === "timed_out"),
-  );
-  const hasActed =
-    task.isDecided || task.ending?.isConfirmed || later.some(isReaction) || hasWorkedAfterTimeout;
-  const keepsWork = own.steps.some((step) => isWork(step) && !later.includes(step));
-  if (!force && (task.isAbandoned || (hasActed && keepsWork)))
-    return { code: "precondition_failed" };
+  if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
@@ -196,7 +207,7 @@ export const steps: Feature = (model) => ({
     if (task.origin === "child" && task.ending && isEnding(task)) task.ending.isRevivable = false;
   },
 
-  excludes: ({ isDecided, isAbandoned }) => isDecided || isAbandoned === true,
+  excludes: (task) => hasCompensated(task) || task.isAbandoned === true,
 
   keeps: (task) => parentOf(model, task) !== undefined,
 

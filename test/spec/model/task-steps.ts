@@ -17,6 +17,9 @@ export interface TaskStep {
   /** Whether it has failed or was canceled, and the handler has not acted on that. */
   provisional?: true | undefined;
   pinned?: true | undefined;
+  /** Whether a cleanup step has begun before the child finished, and whether the child or a round has compensated. */
+  precedesCleanup?: boolean;
+  hasCompensated?: boolean;
   attempts?: number;
   rounds?: number;
   result?: string | undefined;

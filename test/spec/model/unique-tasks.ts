@@ -1,5 +1,7 @@
 /** unique-tasks.md: a task is created unless another one holds its unique key. */
+
 import { cancel } from "./admin.ts";
+import { hasCompensated } from "./children.ts";
 import type { Call, Expected, Feature } from "./model.ts";
 import { isEnding, isQueued, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
 
@@ -114,7 +116,7 @@ export const uniqueTasks: Feature = (model) => {
 
     refusesRetry(task) {
       // These refusals outlast the holder, and so come first.
-      if (task.isSuperseded || task.isDecided || task.isAbandoned) return undefined;
+      if (task.isSuperseded || hasCompensated(task) || task.isAbandoned) return undefined;
       return isHeldByOther(task) ? "idempotency_conflict" : undefined;
     },
 

@@ -1,5 +1,7 @@
 /** workflows.md: one workflow, and what its dependencies demand of its tasks. */
+
 import { cancel, startOver } from "./admin.ts";
+import { hasCompensated } from "./children.ts";
 import type { Model } from "./model.ts";
 import { deleteAfter } from "./retention.ts";
 import {
@@ -96,7 +98,7 @@ export class Workflow {
     if (!isUnfinished(task) || isEnding(task)) return;
     cancel(this.model, task);
     if (task.ending) task.ending.isRevivable = isRevivable;
-    else member.isRevivable = isRevivable && !task.isDecided;
+    else member.isRevivable = isRevivable && !hasCompensated(task);
   }
 
   update(): void {

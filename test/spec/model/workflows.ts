@@ -1,6 +1,8 @@
 /** workflows.md: the requests about workflows, and the results that their tasks receive. */
+
 import { matches } from "../protocol.ts";
 import { isRetriable, startOver } from "./admin.ts";
+import { hasCompensated } from "./children.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import {
   isEnding,
@@ -70,7 +72,7 @@ function extend(model: Model, workflow: Workflow, key: string, { tasks }: Extens
 function retry(model: Model, workflow: Workflow): void {
   const selected = workflow.members
     .map(({ task }) => task)
-    .filter((task) => isRetriable(task) && !task.isDecided);
+    .filter((task) => isRetriable(task) && !hasCompensated(task));
   const refused = workflow.refused(selected);
   for (const member of workflow.members) {
     if (selected.includes(member.task) && !refused.has(member)) startOver(model, member.task, null);
@@ -161,7 +163,8 @@ export const workflows: Feature = (model) => {
     moved(task, from, cause) {
       const { workflow, member } = find(task) ?? {};
       if (!workflow || !member) return;
-      const hasCleanedUp = cause === "endCleanup" && task.state === "canceled" && !task.isDecided;
+      const hasCleanedUp =
+        cause === "endCleanup" && task.state === "canceled" && !hasCompensated(task);
       member.isRevivable = hasCleanedUp && task.ending?.isRevivable === true;
       if (isUnfinished(task)) member.outcome = null;
       else member.outcome = isFinished(task) ? task.state : (member.outcome ?? "canceled");

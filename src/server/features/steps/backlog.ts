@@ -79,6 +79,8 @@ export interface BacklogItem {
   /** The STATE in which a child finished, and its FAILURE_REASON. */
   readonly childState: number;
   readonly childReason: number;
+  /** See `hasCompensated` (watchers.ts). */
+  readonly hasCompensated: boolean;
   /** For how long the parent of a child must be retained from now on. */
   readonly retainMs: number;
   /** A result, a failure (failure.ts), or a new child (watchers.ts). */
@@ -95,6 +97,7 @@ export const backlogItemCodec = recordOf<BacklogItem>({
   reports: field.varint,
   childState: field.u8,
   childReason: field.u8,
+  hasCompensated: field.bool,
   retainMs: field.varint,
   value: field.rest,
 });
@@ -110,6 +113,7 @@ const emptyItem: Omit<BacklogItem, "kind"> = {
   reports: 0,
   childState: 0,
   childReason: 0,
+  hasCompensated: false,
   retainMs: 0,
   value: Buffer.alloc(0),
 };

@@ -10,6 +10,7 @@ import { col } from "../../../engine/queue/state/block.ts";
 import { changeFlags, type StepChange, type StepRetry, stepsHaveChanged } from "./change.ts";
 import { cancelChild, releaseStep } from "./children.ts";
 import { endingFlags, stepFlags } from "./column.ts";
+import { isCompensation, noteCleanup } from "./compensation.ts";
 import { confirm, finishHandler } from "./ending.ts";
 import {
   cancelReasons,
@@ -53,7 +54,9 @@ function onStep(kind: number, action: StepAction) {
       steps.header.graceMs = 0;
     }
     const outcome = action(steps, change, step);
-    if (!(outcome instanceof QueueError)) steps.commit();
+    if (outcome instanceof QueueError) return outcome;
+    if (isCleanup && !existing) noteCleanup(steps);
+    steps.commit();
     return outcome;
   };
 }
@@ -266,6 +269,7 @@ function checkpoint(steps: TaskSteps, change: StepChange, loop: StepEntry) {
   if (isStored) return null;
   store(steps, loop, value, (stored) => {
     stored.count = number;
+    if (dropped.some(isCompensation)) stored.flags |= entryFlags.hasCompensated;
     if (flags & changeFlags.isDone) steps.finish(stored, entryState.completed);
   });
   recordProgress(steps);

@@ -109,14 +109,17 @@ function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem)
   if (isCanceled && isEnded(steps, step)) steps.finish(step, entryState.canceled);
   else if (fits && childState === taskState.completed) steps.finish(step, entryState.completed);
   else steps.finish(step, entryState.failed);
+  if (report.hasCompensated) step.flags |= entryFlags.hasCompensated;
   if (childState === 0) step.subject = "";
   step.link = childState;
   step.count = childReason;
   link.retainedUntilMs = retainMs && steps.state.counters.timeMs + retainMs;
   const error = hasTimedOut ? "TIMED_OUT" : fits ? null : "RESULT_TOO_LARGE";
   steps.setValue(step, error === null ? report.value : failedOutcome(childState, error).value);
-  // A retry must not revive a child that the handler has canceled itself.
-  const isUnwanted = link.cancelReason === cancelReasons.handler;
+  // A retry must not revive a child that the handler has canceled itself, or may have compensated.
+  const isUnwanted =
+    link.cancelReason === cancelReasons.handler ||
+    (step.state === entryState.failed && step.flags & entryFlags.precedesCleanup);
   if (isUnwanted || (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed)) {
     step.flags &= ~entryFlags.isProvisional;
     sendToChild(steps, step, "abandon");

@@ -37,7 +37,7 @@ import {
 } from "./entry.ts";
 import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
 import { isEndingEntry, type TaskSteps } from "./state.ts";
-import { sendToChild } from "./watchers.ts";
+import { hasCompensated, sendToChild } from "./watchers.ts";
 
 const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
 const isFailureAt: EntryTest = (row, at) => isFailure(stateOf(row, at));
@@ -134,13 +134,14 @@ function endCleanup(steps: TaskSteps): null {
   return null;
 }
 
-const isDecided = (block: TaskBlock, offset: number) =>
+const isUnretriable = (block: TaskBlock, offset: number) =>
   (stepFlagsOf(block, offset) & unretriableFlags) !== 0;
 
 /** Refuses the retry of a task that could only replay its failure. It needs `force` or a retry from a step. */
 export const stepsGuard: RetryGuard<State> = {
   prefetch: () => null,
-  veto: () => isDecided,
-  predict: () => isDecided,
+  veto: (state) => (block, offset) =>
+    isUnretriable(block, offset) || hasCompensated(state, { block, offset }),
+  predict: () => isUnretriable,
   defers: () => false,
 };

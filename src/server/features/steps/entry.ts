@@ -60,7 +60,15 @@ export const entryFlags = {
   isCause: 8,
   /** The last step of an attempt that then threw. The next attempt must reach it too. */
   isPinned: 16,
+  /** A cleanup step has begun while this child was unfinished. */
+  precedesCleanup: 32,
+  /** The child has acted on its failure, or a finished round of the loop has run a cleanup step. */
+  hasCompensated: 64,
 } as const;
+
+/** The flags that a retry leaves to the steps that it does not reopen. */
+export const lastingFlags =
+  entryFlags.isCleanup | entryFlags.precedesCleanup | entryFlags.hasCompensated;
 
 /** Why a step has canceled its child. */
 export const cancelReasons = { none: 0, handler: 1, timeout: 2, parent: 3 } as const;

@@ -34,6 +34,7 @@ import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
 import {
   directoryOf,
+  hasCompensated,
   heldByAncestors,
   heldNames,
   isWatcher,
@@ -93,7 +94,7 @@ export function createStepHooks(state: State): Attachments {
       const flags = stepFlagsOf(block, offset);
       if (flags & stepFlags.endsCanceled) setStepColumns(state, block, offset, flags % reasonUnit);
     },
-    isDecided: (block, offset) => (stepFlagsOf(block, offset) & stepFlags.isDecided) !== 0,
+    isDecided: (block, offset) => hasCompensated(state, { block, offset }),
     causeOf(block, offset) {
       if (block.get(col.ATTEMPTS, offset) < block.get(col.MAX_ATTEMPTS, offset)) return null;
       const steps = new TaskSteps(state, block, offset);

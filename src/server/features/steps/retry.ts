@@ -1,5 +1,5 @@
 /** The retry of one task, which can also drop steps, or reopen those that it has acted on. */
-import { constants } from "../../../common/base/constants/index.ts";
+
 import { QueueError } from "../../../common/base/errors.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
@@ -25,6 +25,7 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
+import { checkDropping, keptKeysOf, parentHasActed, taskHasActed } from "./compensation.ts";
 import {
   anyEntry,
   entryFlags,
@@ -32,14 +33,13 @@ import {
   entryState,
   isStep,
   isStepAt,
-  ofKind,
+  lastingFlags,
   type StepEntry,
 } from "./entry.ts";
 import { noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
-import { decodeStepName } from "./names.ts";
 import { TaskSteps } from "./state.ts";
-import { notifyParents, sendToChild } from "./watchers.ts";
+import { hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
 
 export interface RetryOptions {
   /** The first step to drop; "" = none. */
@@ -54,13 +54,8 @@ export interface RetryOptions {
 }
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
-  if (flags & unretriableFlags) {
-    const isOwn = (flags & stepFlags.isAbandoned) === 0;
-    const text =
-      `${isOwn ? "the task" : "the task's parent"} has already acted on the failure, for example by a compensation: ` +
-      `retry ${isOwn ? "it" : "the parent"} with fromStep at its first step to start over, or with force to continue anyway`;
-    return new QueueError("precondition_failed", text);
-  }
+  if (flags & stepFlags.isAbandoned) return parentHasActed;
+  if (flags !== 0 && hasCompensated(state, task)) return taskHasActed;
   const heldBy = holderIdOf(state, task);
   if (heldBy !== null) {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
@@ -111,7 +106,7 @@ function restart(steps: TaskSteps, change: (step: StepEntry) => boolean): void {
   steps.update(anyEntry, (entry) => {
     if (!isStep(entry)) return entry.kind !== entryKind.ending;
     const isKept = change(entry);
-    entry.flags &= entryFlags.isCleanup;
+    entry.flags &= lastingFlags;
     return isKept;
   });
   if (steps.flags & stepFlags.hasChildren)
@@ -129,64 +124,6 @@ function reopenAll(state: State, { block, offset }: TaskPlace): null {
   return null;
 }
 
-function hasWorked({ kind, state, count }: StepEntry): boolean {
-  if (kind === entryKind.loop) return count > 0 || state === entryState.completed;
-  return (kind === entryKind.run || kind === entryKind.child) && state === entryState.completed;
-}
-
-const isHandledFailure = ({ state, flags }: StepEntry) =>
-  (state === entryState.failed || state === entryState.canceled) &&
-  (flags & entryFlags.isProvisional) === 0;
-
-/** Returns the steps that keep their idempotency keys, because they may have taken effect; null = all. */
-function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): string[] | null {
-  const hasCleanedUp = (steps.flags & stepFlags.isEndConfirmed) !== 0;
-  const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
-  if (lastWork === 0 && !hasCleanedUp) return null;
-  const isUndone = (step: StepEntry) =>
-    isHandledFailure(step) && (hasCleanedUp || step.sequence < lastWork);
-  const renewed = dropped.filter((step) => hasWorked(step) || isUndone(step));
-  const loops = renewed.filter(({ kind }) => kind === entryKind.loop);
-  const earlier = [...steps.restarts.keys()].filter(
-    (name) => name !== "" && !loops.some((loop) => name.startsWith(`${loop.name}/`)),
-  );
-  const open = steps.select(ofKind(entryKind.run)).filter((step) => !hasWorked(step));
-  const kept = new Set([...earlier, ...open.map(({ name }) => name)]);
-  for (const { name } of renewed) kept.delete(name);
-  return [...kept].slice(-constants.stepsPerTask);
-}
-
-/** Refuses to continue with the results of earlier steps that a compensation may have undone. */
-function checkCompensation(steps: TaskSteps, first: StepEntry, dropped: readonly StepEntry[]) {
-  const { state, flags } = steps;
-  if (flags & stepFlags.isAbandoned) return rejectionOf(state, steps, flags, false);
-  const refuse = (text: string) =>
-    new QueueError("precondition_failed", text, { field: "fromStep" });
-  if (first.flags & entryFlags.isCleanup && flags & endingFlags) {
-    return refuse(
-      "the step belongs to the cleanup, and the work would continue after its compensation: " +
-        "retry without fromStep to continue the cleanup, or from the first step",
-    );
-  }
-  const timeout = dropped.findIndex((step) => step.state === entryState.timedOut);
-  const hasActed =
-    (timeout >= 0 && dropped.slice(timeout).some(hasWorked)) ||
-    flags & (stepFlags.isDecided | stepFlags.isEndConfirmed) ||
-    dropped.some((step) => isHandledFailure(step) || step.flags & entryFlags.isCleanup);
-  const isKept = (step: StepEntry) => step.sequence < first.sequence;
-  const work =
-    hasActed &&
-    steps
-      .select(isStepAt)
-      .find((step) => isKept(step) && (hasWorked(step) || step.kind === entryKind.loop));
-  if (!work) return null;
-  const name = JSON.stringify(decodeStepName(work.name));
-  return refuse(
-    `the task has acted on a failure or a timeout, or run a cleanup, which may have undone the earlier step ${name}: ` +
-      "retry from that step, or with force to keep its result",
-  );
-}
-
 function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): QueueError | null {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
@@ -202,7 +139,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const first = stored.step(options.name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
-  const refusal = options.isForced ? null : checkCompensation(stored, first, dropped);
+  const refusal = options.isForced ? null : checkDropping(stored, dropped);
   if (refusal) return refusal;
   const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;

@@ -36,6 +36,7 @@ import {
   hasFlag,
   isWaitingAt,
   kindOf,
+  lastingFlags,
   newEntry,
   ofKind,
   type StepEntry,
@@ -102,6 +103,7 @@ export class TaskSteps extends StepDirectory {
     entry.finishedMs = 0;
     this.setValue(entry, null);
     if (child) {
+      entry.flags &= ~(entryFlags.precedesCleanup | entryFlags.hasCompensated);
       entry.dueMs = child.timeoutMs && this.state.counters.timeMs + child.timeoutMs - 1;
       entry.link = 0;
       entry.count = 0;
@@ -259,7 +261,7 @@ export class TaskSteps extends StepDirectory {
     this.update(anyEntry, (entry) => {
       const { kind, flags } = entry;
       if (kind === entryKind.ending) return isCleaningUp;
-      entry.flags &= entryFlags.isCleanup | entryFlags.isPinned;
+      entry.flags &= lastingFlags | entryFlags.isPinned;
       // If the retry continues a cleanup, the other steps stay refused.
       const isOpen =
         (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));

@@ -41,12 +41,14 @@ import {
 import { retryTasks, Transition } from "../../../engine/queue/transition.ts";
 import { indexLink } from "./audit.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
-import { stepFlags, stepFlagsOf, stepNumberOf, unretriableFlags } from "./column.ts";
+import { stepFlags, stepFlagsOf, stepNumberOf } from "./column.ts";
 import { StepDirectory } from "./directory.ts";
 import {
   type EntryTest,
+  entryFlags,
   entryKind,
   entryState,
+  hasFlag,
   hasName,
   isOpenFailureAt,
   kindOf,
@@ -228,9 +230,28 @@ type NewReply = Pick<BacklogItem, "kind"> & Partial<BacklogItem>;
 
 function report(state: State, child: TaskPlace, watcher: StepEntry, outcome: ChildOutcome): void {
   const hasFailed = outcome.childState === taskState.failed;
+  const isEnd = hasFailed || outcome.childState === taskState.canceled;
   const ownMs = hasFailed ? effectiveSettings(state.settings, child.block).failedRetentionMs : 0;
   const retainMs = Math.max(ownMs, neededUntil(state, child) - state.counters.timeMs);
-  sendToParent(state, child, watcher, { kind: "report", retainMs, ...outcome });
+  sendToParent(state, child, watcher, {
+    kind: "report",
+    retainMs,
+    ...outcome,
+    hasCompensated: isEnd && hasCompensated(state, child),
+  });
+}
+
+const isCompensatedAt: EntryTest = (row, at) =>
+  isOpenFailureAt(row, at) && hasFlag(row, at, entryFlags.hasCompensated);
+
+/** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
+export function hasCompensated(state: State, task: TaskPlace): boolean {
+  const flags = stepFlagsOf(task.block, task.offset);
+  if (flags & stepFlags.isDecided) return true;
+  // The retry of an unfinished cleanup only continues that.
+  if ((flags & (stepFlags.hasChildren | stepFlags.isEndConfirmed)) !== stepFlags.hasChildren)
+    return false;
+  return directoryOf(state, task).some(isCompensatedAt);
 }
 
 export function directoryOf(state: State, { block, offset }: TaskPlace): StepDirectory {
@@ -367,7 +388,7 @@ function retryChild(steps: TaskSteps, linkId: string): string | null {
   if (linkId === taskIdAt(state, steps)) steps.flags &= ~stepFlags.isAbandoned;
   steps.commit();
   if (retryTasks(state, [{ block, offsets: [offset] }])[0] === 0) return null;
-  if (steps.flags & unretriableFlags)
+  if (steps.flags & stepFlags.isAbandoned || hasCompensated(state, steps))
     return "the child has already acted on its failure: retry it with force, or the parent with fromStep";
   const holder = holderIdOf(state, steps);
   if (holder) return `the child cannot run again, because the task ${holder} holds its unique key`;

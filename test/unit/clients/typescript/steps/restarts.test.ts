@@ -1,7 +1,12 @@
 /** A retry that repeats steps leaves an order shipped and paid, or refunded. */
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
-import { FailTask, type StepContext } from "../../../../../src/clients/typescript/index.ts";
+import {
+  defineTask,
+  FailTask,
+  type HandlerContext,
+  type StepContext,
+} from "../../../../../src/clients/typescript/index.ts";
 import { startTask } from "./harness.ts";
 
 /** Starts an order whose first shipment fails. Its services ignore a repeated key. */
@@ -109,4 +114,106 @@ test("a run without steps does not bring back the keys of the run before it", as
     if (i < 2) await client.tasks.retry(handle.id);
   }
   assert.equal(new Set(keys).size, 2);
+});
+
+type Step = HandlerContext["step"];
+const refused = { code: "precondition_failed" };
+const succeed = () => null;
+const fail = (): never => {
+  throw new FailTask("down");
+};
+const childOf = (name: string, handler: (step: Step) => Promise<unknown>) =>
+  defineTask({ name, handler: (_: object, { step }) => handler(step) });
+
+async function refundOnError(
+  step: Pick<Step, "cleanup">,
+  work: Promise<unknown>,
+  refund = succeed,
+) {
+  try {
+    await work;
+  } catch (error) {
+    await step.cleanup.run("refund", refund);
+    throw error;
+  }
+}
+
+for (const packing of ["0s", "20s"] as const) {
+  test(`a child that fails unseen, after ${packing}, is not retried once its parent has refunded`, async (t) => {
+    const ship = childOf("ship", async (step) => {
+      await step.sleep("pack", packing);
+      await step.run("ship", fail);
+    });
+    const { handle, advance, client } = await startTask(
+      t,
+      async ({ step }) => {
+        const shipped = step.invoke(ship, {}, { name: "ship" });
+        shipped.catch(succeed);
+        await step.sleep("deadline", "5s");
+        await step.cleanup.run("refund", succeed);
+        fail();
+      },
+      { others: [ship] },
+    );
+    await advance("1m");
+    const { childId = "" } = await client.tasks.getStep(handle.id, "ship");
+    await assert.rejects(client.tasks.retry(childId), refused);
+  });
+}
+
+test("a retry continues no task of a tree in which a child has refunded", async (t) => {
+  const pay = childOf("pay", (step) => refundOnError(step, step.run("invoice", fail)));
+  const ship = childOf("ship", (step) => step.run("ship", fail));
+  const { handle, advance, client } = await startTask(
+    t,
+    async ({ step }) => {
+      await step.run("charge", succeed);
+      await Promise.all([pay, ship].map((child) => step.invoke(child, {}, { name: child.name })));
+    },
+    { others: [pay, ship] },
+  );
+  await advance("1m");
+  const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
+  await assert.rejects(client.tasks.retry(handle.id), refused);
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), refused);
+  await assert.rejects(client.tasks.retry(childId, { fromStep: "invoice" }), refused);
+  await client.tasks.retry(handle.id, { fromStep: "charge" });
+});
+
+test("a refund in a finished round of a loop is remembered", async (t) => {
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", succeed);
+    await step.loop("rounds", 0, async (_, round) => {
+      await refundOnError(round.step, round.step.run("ship", fail)).catch(succeed);
+      return round.done(null);
+    });
+  });
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "rounds" }), refused);
+});
+
+test("a retry from a step does not drop a refund that is still owed", async (t) => {
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", succeed);
+    await refundOnError(step, step.run("ship", fail), fail);
+  });
+  await advance("1m");
+  await assert.rejects(
+    client.tasks.retry(handle.id, { fromStep: "charge" }),
+    /"refund" has failed/u,
+  );
+});
+
+test("a step that has completed beside the failed one keeps its key", async (t) => {
+  const keys = new Set<string>();
+  const { handle, advance, client } = await startTask(t, ({ step }) =>
+    Promise.all([
+      step.run("mail", fail),
+      step.run("charge", ({ idempotencyKey }) => keys.add(idempotencyKey).size),
+    ]),
+  );
+  await advance("1m");
+  await client.tasks.retry(handle.id, { fromStep: "mail" });
+  await advance("1m");
+  assert.equal(keys.size, 1);
 });

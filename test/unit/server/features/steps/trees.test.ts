@@ -238,24 +238,22 @@ for (const shards of [1, 4]) {
       },
     );
 
-    scenario(
-      "of a parent fails the step again if the child has compensated",
-      async (tree, node) => {
-        const [parent, child] = await tree.family();
-        const lease = await node.claim("kids");
-        await node.op(lease, "fail", "kid", { error: "no", maxAttempts: 1 });
-        await tree.confirm(lease);
-        await node.op(lease, "finish", "kid", { outcome: "failed" });
-        await node.finish(lease, failure);
-        await tree.rethrow();
-        await tree.retry(parent);
-        assert.match(String((await tree.step(parent))["error"]), /acted on its failure.*force/);
-        await tree.rethrow();
-        await tree.retry(child, { force: true });
-        assert.equal(await tree.states(parent, child), "ready ready");
-        assert.equal(await node.states(child), "");
-      },
-    );
+    scenario("of a parent is refused if the child has compensated", async (tree, node) => {
+      const [parent, child] = await tree.family();
+      const lease = await node.claim("kids");
+      await node.op(lease, "fail", "kid", { error: "no", maxAttempts: 1 });
+      await tree.confirm(lease);
+      await node.op(lease, "finish", "kid", { outcome: "failed" });
+      await node.finish(lease, failure);
+      await tree.rethrow();
+      assert.match(String((await tree.retry(parent))["error"]), /children has already acted/);
+      await tree.retry(parent, { force: true });
+      assert.match(String((await tree.step(parent))["error"]), /acted on its failure.*force/);
+      await tree.rethrow();
+      await tree.retry(child, { force: true });
+      assert.equal(await tree.states(parent, child), "ready ready");
+      assert.equal(await node.states(child), "");
+    });
 
     scenario("of a parent invokes a purged child anew", async (tree, node) => {
       const [parent, child] = await tree.failedFamily();

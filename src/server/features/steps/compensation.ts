@@ -1,0 +1,151 @@
+/**
+ * Keeps a retry from continuing work that a compensation may have undone. Which steps it has undone is
+ * unknown, so that is assumed of all before it, also in the task's parents and children.
+ */
+import { constants } from "../../../common/base/constants/index.ts";
+import { QueueError } from "../../../common/base/errors.ts";
+import { endingFlags, stepFlags } from "./column.ts";
+import {
+  type EntryTest,
+  entryFlags,
+  entryKind,
+  entryState,
+  hasFlag,
+  isOpenFailureAt,
+  isStepAt,
+  isWaitingAt,
+  kindOf,
+  ofKind,
+  type StepEntry,
+} from "./entry.ts";
+import { decodeStepName } from "./names.ts";
+import type { TaskSteps } from "./state.ts";
+import { sendToChild } from "./watchers.ts";
+
+/** The error of a step's start time, which is derived from the duration that its worker has measured. */
+const roundingMs = 2;
+
+export const taskHasActed = new QueueError(
+  "precondition_failed",
+  "the task or one of its children has already acted on the failure, for example by a compensation: " +
+    "retry with fromStep at its first step to start over, or with force to continue anyway",
+);
+
+export const parentHasActed = new QueueError(
+  "precondition_failed",
+  "the task's parent has already acted on the failure, for example by a compensation: " +
+    "retry the parent with fromStep at its first step to start over, or the task with force to continue anyway",
+);
+
+const isOpenChildAt: EntryTest = (row, at) =>
+  kindOf(row, at) === entryKind.child &&
+  (isWaitingAt(row, at) || isOpenFailureAt(row, at)) &&
+  !hasFlag(row, at, entryFlags.isCleanup | entryFlags.precedesCleanup);
+
+export const isCompensation = ({ flags }: StepEntry): boolean =>
+  (flags & (entryFlags.isCleanup | entryFlags.hasCompensated)) !== 0;
+
+/** Called when a cleanup step begins. The failures of earlier children are final, even if the handler never sees them. */
+export function noteCleanup(steps: TaskSteps): void {
+  // `confirm` does this for the cleanup of a whole task.
+  if (steps.flags & endingFlags) return;
+  steps.update(isOpenChildAt, (step) => {
+    if (isOpenFailure(step)) sendToChild(steps, step, "abandon");
+    step.flags = (step.flags | entryFlags.precedesCleanup) & ~entryFlags.isProvisional;
+    return true;
+  });
+}
+
+function hasWorked({ kind, state, count }: StepEntry): boolean {
+  if (kind === entryKind.loop) return count > 0 || state === entryState.completed;
+  return (kind === entryKind.run || kind === entryKind.child) && state === entryState.completed;
+}
+
+const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
+
+const isHandledFailure = (step: StepEntry) =>
+  (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
+
+/** Returns whether the handler has had no outcome from the step on which it could have acted. */
+const isOpen = (step: StepEntry) => step.state === entryState.waiting || isOpenFailure(step);
+
+/** Returns whether the steps may include a compensation, or a hook has run after them. */
+function mayCompensate({ flags }: TaskSteps, dropped: readonly StepEntry[]): boolean {
+  const timeout = dropped.findIndex(({ state }) => state === entryState.timedOut);
+  return (
+    (flags & (stepFlags.isDecided | stepFlags.isEndConfirmed)) !== 0 ||
+    (timeout >= 0 && dropped.slice(timeout).some(hasWorked)) ||
+    dropped.some((step) => isHandledFailure(step) || isCompensation(step))
+  );
+}
+
+const refusal = (text: string) =>
+  new QueueError("precondition_failed", text, { field: "fromStep" });
+const quoted = ({ name }: StepEntry) => JSON.stringify(decodeStepName(name));
+
+/** Returns why a retry needs `force` to drop the task's last steps, or null. */
+export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): QueueError | null {
+  const { flags } = steps;
+  const first = dropped[0] as StepEntry;
+  if (flags & stepFlags.isAbandoned) return parentHasActed;
+  const owed = dropped.find((step) => step.flags & entryFlags.isCleanup && isOpenFailure(step));
+  if (owed)
+    return refusal(
+      `the cleanup step ${quoted(owed)} has failed: retry without fromStep to finish it, or with force to drop it`,
+    );
+  if (first.flags & entryFlags.isCleanup && flags & endingFlags)
+    return refusal(
+      "the step belongs to the cleanup, and the work would continue after its compensation: retry from the first step",
+    );
+  if (!mayCompensate(steps, dropped)) {
+    const child = dropped.find((step) => step.kind === entryKind.child && hasWorked(step));
+    if (!child || !isOpenFailure(first)) return null;
+    return refusal(
+      `the child ${quoted(child)} has completed beside the step: retry without fromStep, or with force to repeat it`,
+    );
+  }
+  const isKeptWork = (step: StepEntry) =>
+    step.sequence < first.sequence && (hasWorked(step) || step.kind === entryKind.loop);
+  const work = steps.select(isStepAt).find(isKeptWork);
+  const cause =
+    "the task has acted on a failure or a timeout, or run a cleanup, which may have undone";
+  if (work)
+    return refusal(
+      `${cause} the earlier step ${quoted(work)}: retry from that step, or with force to keep its result`,
+    );
+  if ((flags & stepFlags.isWatched) === 0) return null;
+  return refusal(
+    `${cause} a step of its parent: retry with force if it has not, or else the parent from its first step`,
+  );
+}
+
+/**
+ * Returns the steps that keep their idempotency keys when these are dropped; null = all. A step keeps its key
+ * if it may have taken effect, and is neither compensated nor meant to be repeated.
+ */
+export function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): string[] | null {
+  const first = dropped[0] as StepEntry;
+  const hasCleanedUp = (steps.flags & stepFlags.isEndConfirmed) !== 0;
+  const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
+  const isUndone = (step: StepEntry) =>
+    isHandledFailure(step) && (hasCleanedUp || step.sequence < lastWork);
+  // A parallel step is stored when it ends, and so may merely seem to follow the first.
+  const isRepeated = mayCompensate(steps, dropped)
+    ? () => true
+    : (step: StepEntry) =>
+        step === first || (!isOpen(first) && step.startedMs + roundingMs >= first.finishedMs);
+  const renewed = new Set(
+    dropped.filter((step) => (hasWorked(step) && isRepeated(step)) || isUndone(step)),
+  );
+  if (renewed.size === 0 && !hasCleanedUp) return null;
+  const loops = [...renewed].filter(({ kind }) => kind === entryKind.loop);
+  const isInLoop = (name: string) => loops.some((loop) => name.startsWith(`${loop.name}/`));
+  const runs = steps.select(ofKind(entryKind.run));
+  const own = runs.filter(
+    (step) => !hasWorked(step) || (step.sequence > first.sequence && !isInLoop(step.name)),
+  );
+  const earlier = [...steps.restarts.keys()].filter((name) => name !== "" && !isInLoop(name));
+  const kept = new Set([...earlier, ...own.map(({ name }) => name)]);
+  for (const { name } of renewed) kept.delete(name);
+  return [...kept].slice(-constants.stepsPerTask);
+}
