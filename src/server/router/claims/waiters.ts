@@ -418,7 +418,7 @@ export class Waiters implements WaiterOwner {
     if (queues === null || queues.length === 1 || !this.deps.hasLimits(tenant, anyQueue))
       return queues;
     return queues.filter((name) => {
-      const queue = source.tenant(tenant)?.queues.get(name);
+      const queue: WorkQueue | undefined = source.tenant(tenant)?.queues.get(name);
       if (!queue?.limiter || queue === chosen || this.available(queue) <= 0) return true;
       const share = this.shareOf(source, queue, queues);
       if (share > 0) waiter.count = Math.min(waiter.count, share);
