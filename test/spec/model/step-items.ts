@@ -232,19 +232,22 @@ function suspend({ model, task, item }: ItemCall): Expected {
   own.unpin();
   own.settle();
   for (const step of own.steps) step.wasAwaited = awaited.includes(step);
-  for (const step of own.steps) {
-    if (!step.child || !isPending(step) || step.until === undefined || step.until > now) continue;
-    step.until = undefined;
-    cancelChild(model, step, "timeout");
-  }
+  const overdue = own.steps.filter(
+    (step) => step.child && isPending(step) && Number(step.until) <= now,
+  );
+  for (const step of overdue) step.until = undefined;
   const idleMs = now - Math.max(...own.steps.map(({ startedAt }) => startedAt));
   const coalesceUntil = item.coalesce ? now + Math.max(idleMs, coalesceMinMs) : 0;
   const resumeAt = item.tentative ? now + tentativeMs : Number.POSITIVE_INFINITY;
   const suspension = { awaited, coalesceUntil, resumeAt };
+  // The handler has not seen the failures of the children that time out now.
+  const beforeTimeouts = own.continuesAt(suspension);
+  for (const step of overdue) cancelChild(model, step, "timeout");
+  const continuesAt = Math.min(beforeTimeouts, own.continuesAt(suspension));
   const isRetrying = (step: TaskStep | undefined) => step?.state === "retrying";
   const asRetry = isRetrying(own.named(item.name)) ? "retryStep" : "handBack";
   task.attempts--;
-  model.enqueue(task, awaited.some(isRetrying) ? asRetry : "suspend", own.continuesAt(suspension));
+  model.enqueue(task, awaited.some(isRetrying) ? asRetry : "suspend", continuesAt);
   if (task.state !== "ready") own.suspension = suspension;
   return {};
 }
