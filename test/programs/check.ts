@@ -300,6 +300,19 @@ class TaskCheck {
     if (this.hook === "running" && !this.isUnstarted) this.differ("a hook did not run");
   }
 
+  /** A retry starts a task from the top, with new keys, if it has only had the steps of a cleanup. */
+  private keyOf(attempt: Attempt): string {
+    const { events } = this.history;
+    const at = this.retry ? events.indexOf(this.retry) : -1;
+    const isCleanupStep = (one: TaskEvent) =>
+      one.task === attempt.task && one.kind === "saw" && one.outcome !== canceled && !isClosed(one);
+    const isNew =
+      this.retry?.steps.length === 0 &&
+      at < events.indexOf(attempt) &&
+      events.slice(0, at).some(isCleanupStep);
+    return `${this.task.id}${isNew ? ".1" : ""}:${attempt.name}`;
+  }
+
   /** Each attempt runs once, unless its worker has failed. A retry counts them from 1 again. */
   private checkAttempts(name: string): void {
     const call = this.reference.calls.get(name);
@@ -313,7 +326,7 @@ class TaskCheck {
       if (event.kind !== "attempt" || event.name !== name) continue;
       const { attempt, input, key, isOutage } = event;
       if (input !== this.inputs.get(name)) this.differ("a step ran with another input", name);
-      if (key !== `${this.task.id}:${name}`) this.differ("a step had a wrong key", key);
+      if (key !== this.keyOf(event)) this.differ("a step had a wrong key", key);
       const mayRepeat = last && this.history.failedWorkers.includes(last.worker);
       const isNext =
         attempt === (last?.attempt ?? 0) + 1 || (mayRepeat && attempt === last?.attempt);
