@@ -34,6 +34,8 @@ ENV NODE_ENV=production \
     HOST=:: \
     PRODUCER_STREAM_ADDR=:9092 \
     QUORUMQ_STORAGE_PATH=/data/quorumq
+# With an arena for each thread, glibc keeps about 50 MB more of freed memory.
+ENV MALLOC_ARENA_MAX=2
 VOLUME /data
 EXPOSE 8080 9092 9091
 STOPSIGNAL SIGTERM

@@ -12,7 +12,7 @@
  *   NODE_FLAGS=          Node.js flags in place of those of `npm start`
  */
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import type { Socket } from "node:net";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -34,6 +34,8 @@ const isSelected = (kind: string) => ONLY?.split(",").includes(kind) ?? true;
 const descriptors = 1024;
 const container = createContainer(512, descriptors, CGROUP !== "no");
 const flags = [NODE_FLAGS ?? startFlags().join(" "), ...container.nodeFlags].join(" ");
+const dockerfile = readFileSync(new URL("../../deploy/Dockerfile", import.meta.url), "utf8");
+const [, arenas = "0"] = /MALLOC_ARENA_MAX=(\d+)/u.exec(dockerfile) ?? [];
 const deadlineMs = 60_000;
 
 const receivers: WebhookReceiver[] = [];
@@ -154,6 +156,7 @@ for (const shards of SHARDS.split(",")) {
       ...tokensEnv(directory),
       QUORUMQ_STORAGE_NUM_SHARDS: shards,
       NODE_OPTIONS: flags,
+      MALLOC_ARENA_MAX: arenas,
     };
     const sockets: Socket[] = [];
     let server: Server;
