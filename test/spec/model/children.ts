@@ -133,6 +133,7 @@ export function reopen({ now }: Model, step: TaskStep): boolean {
 function restartHandler(model: Model, task: Task): void {
   const own = stepsOf(task);
   own.isOutdated ||= task.state === "leased";
+  if (model.shards > 1) own.changedByChildIn = model.step;
   if (own.suspension) model.enqueue(task, "resume");
 }
 

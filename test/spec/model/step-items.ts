@@ -41,6 +41,7 @@ export interface Item extends Partial<Holder>, TaskOptions, Finish {
 }
 
 export interface ItemResult {
+  readonly code?: string;
   readonly step?: ShownStep;
   readonly steps?: readonly ShownStep[];
   readonly ending?: { readonly interruptedBefore?: number };
@@ -213,7 +214,7 @@ function load({ task, response: { steps: shown = [], ending: seen } }: ItemCall)
 function open(call: ItemCall): Expected {
   const { task, item } = call;
   Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
-  stepsOf(task).isOutdated = false;
+  Object.assign(stepsOf(task), { isOutdated: false, changedByChildIn: -1 });
   if (task.ending) task.ending.canFail = true;
   else {
     stepsOf(task).isWorking = true;
@@ -222,12 +223,16 @@ function open(call: ItemCall): Expected {
   return load(call);
 }
 
-function suspend({ model, task, item }: ItemCall): Expected {
+function suspend({ model, task, item, response }: ItemCall): Expected {
   const { now } = model;
   const own = stepsOf(task);
   const awaited = own.steps.filter(
     ({ name, kind }) => kind !== "loop" && item.names?.includes(name),
   );
+  own.isOutdated ||=
+    own.changedByChildIn === task.step &&
+    response.code === stepsHaveChanged.code &&
+    awaited.length === new Set(item.names).size;
   if (awaited.length < new Set(item.names).size || own.isOutdated) return stepsHaveChanged;
   own.unpin();
   own.settle();

@@ -104,6 +104,8 @@ class TaskSteps {
   isOpened = false;
   /** Whether a child has changed the steps under this lease. */
   isOutdated = false;
+  /** The `Model.step` in which a child in another shard has changed them, perhaps only after a delivery. */
+  changedByChildIn = -1;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;
