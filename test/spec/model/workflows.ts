@@ -93,11 +93,14 @@ function describe(model: Model, { members }: Workflow): object[] {
 const hasBegun = (task: Task) =>
   isUnfinished(task) && (task.state === "leased" || isEnding(task) || stepsOf(task).isOpened);
 
-function expectedResults({ task: successor, after }: Member): object {
+function expectedResults(model: Model, { task: successor, after }: Member): object {
   const entries = after.map(({ from: { task, outcome } }) => {
     // Only a cleanup meets an unfinished predecessor: one that was retried by force, after a failure,
     // or while the successor was finished.
-    const state = outcome ?? (isEnding(successor) ? task.state : "finished");
+    // The same claim may have leased it.
+    const isLeased = task.state === "ready" && model.shown(task)?.state === "leased";
+    const current = isLeased ? "leased" : task.state;
+    const state = outcome ?? (isEnding(successor) ? current : "finished");
     const contents =
       task.state === "deleted" ? { omitted: true, error: "PURGED" } : { result: task.result };
     return [task.name, { taskId: task.id, state, omitted: undefined, ...contents }];
@@ -205,7 +208,7 @@ export const workflows: Feature = (model) => {
 
     checkDelivery(task, { results = {} }) {
       const member = find(task)?.member;
-      const expected = member ? expectedResults(member) : {};
+      const expected = member ? expectedResults(model, member) : {};
       if (
         matches(results, expected) &&
         Object.keys(results).length === Object.keys(expected).length
