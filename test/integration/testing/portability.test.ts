@@ -25,7 +25,9 @@ test(
     const empty = join(project.path, "empty");
     mkdirSync(empty);
     const command = ["env", "-i", `PATH=${empty}`, process.execPath, program];
-    const args = ["--mount", "sh", "-c", `${hide} && exec "$@"`, "sh", ...command];
+    // The dynamic linker needs this link to find the libraries of a Node.js that is not linked statically.
+    const link = `mkdir /proc/self && ln -s '${process.execPath}' /proc/self/exe`;
+    const args = ["--mount", "sh", "-c", `${hide} && ${link} && exec "$@"`, "sh", ...command];
     const { stdout } = await promisify(execFile)("unshare", args, { timeout: 300_000 });
     assert.equal(stdout, "the test kit works\nthe SDK works\nquorumq dev works\n");
   },
