@@ -170,9 +170,12 @@ export const admin: Feature = (model) => {
       for (const task of model.tasks.filter((one) => one.queue === body.queue))
         if (!wereEnding.includes(task)) doubtRevival(task);
     }
-    // A child is not counted if its parent's cancel has removed it, or has begun its cleanup.
+    // A child is not counted if its parent's cancel has removed it, or has begun its cleanup. Nor is it if
+    // that cancel reaches its shard before the selection does.
+    const mayComeLate = (task: Task) =>
+      model.shards > 1 && !ids && tasks.some((other) => other === parentOf(model, task)?.[0]);
     const mayBeGone = (task: Task) =>
-      task.origin === "child" && (!model.shown(task) || isEnding(task));
+      task.origin === "child" && (!model.shown(task) || isEnding(task) || mayComeLate(task));
     if (tasks.length > 1 && tasks.some(mayBeGone)) return {};
     return count(
       (task) => task.state === "canceled" || (isEnding(task) && !wereEnding.includes(task)),
