@@ -90,7 +90,12 @@ export function rerunOne(model: Model, task: Task, force = false): Expected | un
 
 /** Returns the response of a bulk retry, which names its count `name`. */
 function rerunMany(model: Model, tasks: readonly Task[], name: "retried" | "changed"): Expected {
+  // The retry of a parent or a child may reach the other's shard before the selection does.
+  const isRelated = tasks.some((task) =>
+    tasks.some((other) => other === parentOf(model, task)?.[0]),
+  );
   const count = rerun(model, tasks);
+  if (model.shards > 1 && isRelated) return {};
   return { [name]: count, rejected: tasks.length - count || undefined };
 }
 
