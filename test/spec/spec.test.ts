@@ -319,3 +319,26 @@ test("a claim of several queues leaves a key's permit to a higher priority", asy
     setLimit({ keyConcurrency: 1 }),
   ]);
 });
+
+test("a queue gets the permits of two limits in one shard while one is due to an idle queue", async () => {
+  const create = (queue: string, payload: string) =>
+    request("POST /tasks/bulk", {}, { tasks: [{ queue, payload }] });
+  await check(4, [
+    request("PUT /limits/:name", { name: "m" }, { concurrency: 1 }),
+    request("PUT /limits/:name", { name: "n" }, { rate: 1 }),
+    request("PUT /queues/:queue", { queue: "a" }, { limits: ["m", "n"] }),
+    request("PUT /queues/:queue", { queue: "b" }, { limits: ["m"] }),
+    create("b", "b1"),
+    request(claimRoute, {}, { waitSeconds: 20 }),
+    create("a", "a1"),
+    create("b", "b2"),
+    request("POST /tasks", {}, { queue: "a", payload: "a2" }),
+    request("PUT /schedules/:name", { name: "r" }, { queue: "a", payload: "run", everySeconds: 1 }),
+    request(claimRoute, {}, { queues: ["a"], waitSeconds: 3 }),
+    create("a", "a3"),
+    { kind: "wait", ms: 1100 },
+    request(claimRoute, {}, {}),
+    request("PUT /limits/:name", { name: "m" }, { rate: 1 }),
+    { kind: "wait", ms: 2600 },
+  ]);
+});

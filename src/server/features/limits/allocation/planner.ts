@@ -140,13 +140,14 @@ class Division {
     const isWithin = used.every((count, shard) => count <= this.targetOf(shard));
     if (isWithin && !candidates.some(isShort) && sum(targets) === this.total) return targets;
 
-    const { fair, underserved } = this.fairShares();
+    const { fair, underserved, entitled } = this.fairShares();
     const waiting = ready.filter((entry) => entry.waiting > 0);
     const fairOf = (shard: number) => fair[shard] as number;
-    // Another queue's tasks may fill a shard's share. Going by shards alone, two limits of a queue
-    // could then give their permits to different shards for good.
+    // A shard's share may be filled by another queue's tasks, or be meant for them. Going by shards
+    // alone, two limits of a queue could then give their permits to different shards.
+    const isBelowShare = ({ shard }: Entry) => fairOf(shard) > (used[shard] as number);
     const due = waiting.filter(
-      (entry) => underserved.has(entry) || fairOf(entry.shard) > (used[entry.shard] as number),
+      (entry) => underserved.has(entry) || (entitled.has(entry) && isBelowShare(entry)),
     );
     this.give(due, fairOf);
     this.give(
@@ -224,10 +225,10 @@ class Division {
     return idleMs < activeMs || (this.kind === "tasks" && running > 0);
   }
 
-  /** Returns each shard's share, and the entries that use less than their part of it. */
-  private fairShares(): { readonly fair: number[]; readonly underserved: ReadonlySet<Entry> } {
+  /** Returns each shard's share, the entries that have a part of it, and those that use less than that. */
+  private fairShares() {
     const fair = this.loads.map(() => 0);
-    const underserved = new Set<Entry>();
+    const [entitled, underserved] = [new Set<Entry>(), new Set<Entry>()];
     const active = this.groups.filter((entries) => entries.some((entry) => this.isActive(entry)));
     // A shard's used rate permits are attributed to its active queues in equal parts.
     const users = this.loads.map(() => 0);
@@ -262,11 +263,12 @@ class Division {
         for (const [j, entry] of entries.entries()) {
           const share = shares[j] as number;
           (fair[entry.shard] as number) += share;
+          if (share > 0) entitled.add(entry);
           if (share > usedBy(entry)) underserved.add(entry);
         }
       }
     }
-    return { fair, underserved };
+    return { fair, entitled, underserved };
   }
 }
 
