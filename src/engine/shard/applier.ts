@@ -70,6 +70,8 @@ export interface ApplierDeps extends Pick<Effects, "clock" | "timers"> {
   isShared(): boolean;
   /** Reports the time that a command and its follow-ups took, while `isShared`. */
   charge(command: Command, ms: number): void;
+  /** Called at once if `onSliceEnd` is put off, so that no client acts on a result before others can see it. */
+  announce(): void;
   /** Called after each slice. */
   onSliceEnd(): void;
   fatal(error: unknown): void;
@@ -191,6 +193,7 @@ export class EntryApplier {
       this.isShort = toMs - fromMs <= constants.shardYieldMs;
       // A checkpoint is assembled after the responses have left, and not in a long slice's iteration.
       if ((pause === "done" || pause === "yield") && this.deps.checkpoints().isDue) {
+        this.deps.announce();
         this.runLater(() => {
           this.isImmediate = true;
           this.endSlice(pause);

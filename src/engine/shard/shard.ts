@@ -292,6 +292,9 @@ export class LiveShard implements Shard, ShardData {
           this.proposer.recordApplyTime(command, ms);
           this.listener?.shares?.charge("tenant" in command ? command.tenant : "", ms);
         },
+        announce: () => {
+          if (!this.closed) this.events.flush(this.listener);
+        },
         onSliceEnd: () => this.onSliceEnd(),
         fatal: (error) => this.fail(error),
       },

@@ -34,6 +34,7 @@ test("a membership takes effect at its entry's index, and both are saved togethe
       checkpoints: () => ({ isOverfull: false, isDue: false, usedIteration: false }),
       isShared: () => false,
       charge: () => undefined,
+      announce: () => undefined,
       onSliceEnd: () => undefined,
       fatal: assert.ifError,
     },
@@ -50,6 +51,7 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
   let nowMs = 0;
   let isDue = false;
   let usedIteration = true;
+  let announced = 0;
   const turns: (() => void)[] = [];
   const log: string[] = [];
   const applier = new EntryApplier(
@@ -73,6 +75,7 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
       checkpoints: () => ({ isOverfull: false, isDue, usedIteration }),
       isShared: () => false,
       charge: () => undefined,
+      announce: () => announced++,
       onSliceEnd: () => log.push("checkpoint"),
       fatal: assert.ifError,
     },
@@ -86,6 +89,7 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
   assert.deepEqual(log, [], "an immediate belongs to the turn that asks for it");
   turns.shift()?.();
   assert.deepEqual(log, ["applied"]);
+  assert.equal(announced, 1, "a claim finds the slice's tasks before the checkpoint");
   turns.shift()?.();
   assert.deepEqual(log, ["applied", "checkpoint"]);
   assert.equal(turns.length, 1, "applying goes on in the turn after it");
@@ -129,6 +133,7 @@ async function withinEntry(commands = pauseAndExpire, commandMs = 0) {
       checkpoints: () => ({ isOverfull: false, isDue: false, usedIteration: false }),
       isShared: () => false,
       charge: () => undefined,
+      announce: () => undefined,
       onSliceEnd: () => undefined,
       fatal: assert.ifError,
     },
