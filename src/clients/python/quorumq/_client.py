@@ -167,7 +167,7 @@ class Tasks:
 
         `from_step` drops this step and all later ones; the task then only must not be running.
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
-        task although its handler has already acted on its failure, which may have undone kept steps.
+        task although its handler has already acted on its failure, for example by a refund.
         """
         return run_blocking(
             _calls.retry(self._transport, task_id, from_step, discard_signals, force)
