@@ -119,7 +119,8 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
   if (task.isAbandoned || later.some((step) => step.cleanup && step.provisional)) return true;
   if (!hasActed)
     return (
-      !!later[0]?.provisional && later.some((step) => step.kind === "child" && hasWorked(step))
+      !!later[0]?.provisional &&
+      later.some((step) => step.kind === "child" && (hasWorked(step) || step.provisional))
     );
   const isKept = (step: TaskStep) =>
     (step.kind === "loop" || hasWorked(step)) && !later.includes(step);

@@ -66,6 +66,9 @@ const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisiona
 const isHandledFailure = (step: StepEntry) =>
   (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
 
+const isEndedChild = (step: StepEntry) =>
+  step.kind === entryKind.child && (hasWorked(step) || isOpenFailure(step));
+
 /** Returns whether the handler has had no outcome from the step on which it could have acted. */
 const isOpen = (step: StepEntry) => step.state === entryState.waiting || isOpenFailure(step);
 
@@ -98,10 +101,10 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
       "the step belongs to the cleanup, and the work would continue after its compensation: retry from the first step",
     );
   if (!mayCompensate(steps, dropped)) {
-    const child = dropped.find((step) => step.kind === entryKind.child && hasWorked(step));
+    const child = dropped.find(isEndedChild);
     if (!child || !isOpenFailure(first)) return null;
     return refusal(
-      `the child ${quoted(child)} has completed beside the step: retry without fromStep, or with force to repeat it`,
+      `a new child would repeat the work of ${quoted(child)}: retry without fromStep to continue, or with force to repeat it`,
     );
   }
   const isKeptWork = (step: StepEntry) =>

@@ -180,6 +180,27 @@ test("a retry continues no task of a tree in which a child has refunded", async 
   await client.tasks.retry(handle.id, { fromStep: "charge" });
 });
 
+test("a retry from a failed child does not repeat that child's charge", async (t) => {
+  const keys = new Set<string>();
+  const pay = childOf("pay", async (step) => {
+    await step.run("charge", ({ idempotencyKey }) => keys.add(idempotencyKey).size);
+    await step.run("invoice", fail);
+  });
+  const { handle, advance, client } = await startTask(
+    t,
+    ({ step }) => step.invoke(pay, {}, { name: "pay" }),
+    { others: [pay] },
+  );
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), refused);
+  await client.tasks.retry(handle.id);
+  await advance("1m");
+  assert.equal(keys.size, 1);
+  await client.tasks.retry(handle.id, { fromStep: "pay", force: true });
+  await advance("1m");
+  assert.equal(keys.size, 2);
+});
+
 test("a refund in a finished round of a loop is remembered", async (t) => {
   const { handle, advance, client } = await startTask(t, async ({ step }) => {
     await step.run("charge", succeed);

@@ -311,7 +311,8 @@ for (const shards of [1, 4]) {
         await node.change("cancel", lease.id);
         await tree.settle();
         await node.op(lease, "finish", undefined, { outcome: "cleaned_up" });
-        await tree.retry(lease.id, { fromStep: "later" });
+        assertHas(await tree.retry(lease.id, { fromStep: "later" }), { field: "fromStep" });
+        await tree.retry(lease.id, { fromStep: "later", force: true });
         assert.equal(await tree.states(earlier, later), "ready canceled");
         assertHas(await tree.retry(later), { code: "precondition_failed" });
         await node.wait(12_000);
