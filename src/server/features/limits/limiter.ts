@@ -675,7 +675,7 @@ export class Limiter implements QueueLimiter {
     return isNear ? (this.parked[priority]?.waiting.head ?? 0) : 0;
   }
 
-  private *firstKeyQueues(priority: number): Iterable<KeyQueue> {
+  *firstKeyQueues(priority: number): Iterable<KeyQueue> {
     let left = keyQueuesExaminedMax;
     for (const keyQueue of this.roundRobins[priority]?.values() ?? []) {
       if (left-- === 0) return;

@@ -38,20 +38,38 @@ export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): n
     const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf);
     share = Math.min(share, shareOfPool(pool, own, rivals));
   }
-  // Only the next key is checked, so a claim must stop after it if another queue may be ahead of a later one.
-  const lowest = limiter.open.findIndex((count) => count > 0);
-  for (const { settings, limiters } of limiter.keyQueues.size > 0 ? limiter.limits : []) {
+  const shareOfKey = (keyQueue: KeyQueue) =>
+    keyQueue.pools.reduce((least, pool) => {
+      const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
+      return Math.min(least, shareOfPool(pool, keyContender(keyQueue), rivals));
+    }, Number.POSITIVE_INFINITY);
+  const keys = limiter.roundRobins[own.priority];
+  if (!isOutranked(own, wantedOf)) {
+    const [next] = keys?.values() ?? [];
+    return next && shareOfKey(next) === 0 ? 0 : share;
+  }
+  // A claim takes a task of each key in turn. It stops at the first key whose permits are short.
+  share = Math.min(share, own.open);
+  let before = 0;
+  for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
+    const ofKey = shareOfKey(keyQueue);
+    if (ofKey < keyQueue.available) return Math.min(share, before + ofKey);
+    before++;
+  }
+  const count = (keys?.size ?? 0) + (limiter.parked[own.priority]?.waiting.size ?? 0);
+  return before < count ? Math.min(share, Math.max(1, before)) : share;
+}
+
+/** Returns whether a queue with a higher priority than some of the own tasks may want the permits of a key. */
+function isOutranked(own: Contender, wantedOf: (queue: Queue) => number): boolean {
+  const { open, keyQueues, limits } = own.limiter;
+  const lowest = open.findIndex((count) => count > 0);
+  for (const { settings, limiters } of keyQueues.size > 0 ? limits : []) {
     if (settings?.perKey === undefined) continue;
     for (const { priority } of rivalsOf(own, limiters, queueContender, wantedOf))
-      if (priority > lowest) share = Math.min(share, 1);
+      if (priority > lowest) return true;
   }
-  const [next] = limiter.roundRobins[own.priority]?.values() ?? [];
-  if (!next) return share;
-  for (const pool of next.pools) {
-    const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
-    if (shareOfPool(pool, keyContender(next), rivals) === 0) return 0;
-  }
-  return share;
+  return false;
 }
 
 /** Yields the contenders from other queues, with `open` capped by what their claims want. */

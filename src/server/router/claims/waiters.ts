@@ -411,18 +411,20 @@ export class Waiters implements WaiterOwner {
 
   /**
    * Returns a claim's queues without those that must leave their permits to others, and lowers its count
-   * to the shares of the rest. The command would take from all of them, not only from `chosen`.
+   * so that it stays within the shares of the rest. The command takes from all of them, by priority.
    */
   private queuesInTurn(waiter: Waiter, source: WorkSource, chosen: WorkQueue) {
     const { tenant, queues } = waiter.request;
-    if (queues === null || queues.length === 1 || !this.deps.hasLimits(tenant, anyQueue))
-      return queues;
+    if (queues === null || queues.length === 1 || waiter.lastTry) return queues;
+    if (!this.deps.hasLimits(tenant, anyQueue)) return queues;
     return queues.filter((name) => {
       const queue: WorkQueue | undefined = source.tenant(tenant)?.queues.get(name);
       if (!queue?.limiter || queue === chosen || this.available(queue) <= 0) return true;
       const share = this.shareOf(source, queue, queues);
-      if (share > 0) waiter.count = Math.min(waiter.count, share);
-      return share > 0;
+      if (share <= 0 || share >= this.available(queue)) return share > 0;
+      const notAhead = chosen.open.slice(0, headPriority(queue) + 1).reduce((a, b) => a + b, 0);
+      waiter.count = Math.min(waiter.count, share + Math.max(0, this.available(chosen) - notAhead));
+      return true;
     });
   }
 

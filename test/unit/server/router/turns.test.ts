@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { toStoreId } from "../../../../src/common/base/brand.ts";
 import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
 import type { LimitSettings } from "../../../../src/common/base/limit-rules.ts";
+import type { WorkQueue } from "../../../../src/server/router/claims/work-source.ts";
 import type { PeerRequest } from "../../../../src/server/router/remote/rpc-client.ts";
 import { WaitersHarness } from "./waiters-harness.ts";
 
@@ -76,6 +77,43 @@ test("a queue of higher priority without a worker delays nothing", () => {
   wait("a", 1, 50);
   deepEqual(open(10), [10, 0]);
 });
+
+test("a claim is not shortened for a higher priority that has enough permits", () => {
+  for (const key of ["ann", "bob"]) {
+    const { h, open, wait } = begin(9, "ann");
+    h.shards[0].create("a", 10, 0, key);
+    wait("a", 1, 50);
+    wait("b", 1, 5);
+    deepEqual(open(1000), [50, 5]);
+  }
+});
+
+test("a claim stops before a key whose permits a higher priority needs", () => {
+  const { h, open, wait } = begin(9, "ann");
+  const [shard] = h.shards;
+  shard.apply({ kind: "setQueue", tenant, queue: "c", settings: { limits: ["api"] } });
+  const [queue] = ["bob", "eve", "ann"].map((key) => shard.create("c", 1, 0, key));
+  wait("c", 1, 50);
+  wait("b", 1, 5);
+  shard.apply({ kind: "setLimit", tenant, name: "api", settings: { perKey: { concurrency: 5 } } });
+  h.waiters.wake(shard.asShard, queue as WorkQueue);
+  deepEqual([...open(5), queue?.leased], [0, 5, 2]);
+});
+
+for (const priority of [0, 5]) {
+  test(`a limited queue does not shorten the claims of a backlog with priority ${priority}`, () => {
+    const { h, wait } = begin();
+    const [shard] = h.shards;
+    shard.apply({ kind: "setQueue", tenant, queue: "c", settings: { limits: ["api"] } });
+    shard.create("c", priority === 0 ? 1 : 50, 0);
+    wait("b", 1, 50);
+    shard.apply({ kind: "setLimit", tenant, name: "api", settings: { concurrency: 4 } });
+    const free = shard.create("free", 100, priority);
+    h.claim({ queues: ["free", "c"], count: 50 });
+    shard.answer();
+    equal(free.leased, priority === 0 ? 49 : 50);
+  });
+}
 
 test("a claim yields to a worker on another node, but not for long", () => {
   const { h, open, wait, answer } = begin(9);
