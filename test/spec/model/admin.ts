@@ -88,15 +88,29 @@ export function rerunOne(model: Model, task: Task, force = false): Expected | un
   return { code: code ?? "precondition_failed" };
 }
 
+type Counts = Partial<Record<"retried" | "changed" | "rejected", number>>;
+
+/** Returns the product's count if it is within `doubtful` of the model's. */
+const countNear = (count: number, shown: number | undefined, doubtful: number) =>
+  Math.abs((shown ?? 0) - count) <= doubtful ? (shown ?? 0) : count;
+
+/** Returns whether the change of a task or of its selected parent may reach the other's shard before the selection. */
+const mayComeLate = (model: Model, tasks: readonly Task[], task: Task) =>
+  model.shards > 1 && tasks.some((other) => other === parentOf(model, task)?.[0]);
+
 /** Returns the response of a bulk retry, which names its count `name`. */
-function rerunMany(model: Model, tasks: readonly Task[], name: "retried" | "changed"): Expected {
-  // The retry of a parent or a child may reach the other's shard before the selection does.
-  const isRelated = tasks.some((task) =>
-    tasks.some((other) => other === parentOf(model, task)?.[0]),
-  );
+function rerunMany(
+  model: Model,
+  tasks: readonly Task[],
+  name: "retried" | "changed",
+  shown: Counts,
+) {
+  const doubtful = tasks.filter((task) => mayComeLate(model, tasks, task)).length;
   const count = rerun(model, tasks);
-  if (model.shards > 1 && isRelated) return {};
-  return { [name]: count, rejected: tasks.length - count || undefined };
+  return {
+    [name]: countNear(count, shown[name], doubtful),
+    rejected: countNear(tasks.length - count, shown.rejected, doubtful) || undefined,
+  };
 }
 
 export const isRetriable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
@@ -156,12 +170,12 @@ export const admin: Feature = (model) => {
     cancel(model, task, force);
   }
 
-  function change(tasks: Task[], body: Change): Expected {
+  function change(tasks: Task[], body: Change, shown: Counts): Counts & { doubtful?: number } {
     const { action, ids, state, runAt, priority = 0 } = body;
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
     if (action === "retry")
-      return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed");
+      return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed", shown);
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
@@ -177,14 +191,13 @@ export const admin: Feature = (model) => {
     }
     // A child is not counted if its parent's cancel has removed it, or has begun its cleanup. Nor is it if
     // that cancel reaches its shard before the selection does.
-    const mayComeLate = (task: Task) =>
-      model.shards > 1 && !ids && tasks.some((other) => other === parentOf(model, task)?.[0]);
     const mayBeGone = (task: Task) =>
-      task.origin === "child" && (!model.shown(task) || isEnding(task) || mayComeLate(task));
-    if (tasks.length > 1 && tasks.some(mayBeGone)) return {};
-    return count(
+      task.origin === "child" &&
+      (!model.shown(task) || isEnding(task) || (!ids && mayComeLate(model, tasks, task)));
+    const { changed } = count(
       (task) => task.state === "canceled" || (isEnding(task) && !wereEnding.includes(task)),
     );
+    return { changed, doubtful: tasks.length > 1 ? tasks.filter(mayBeGone).length : 0 };
   }
 
   return {
@@ -212,23 +225,25 @@ export const admin: Feature = (model) => {
         );
         return { purged: purged + purge(model, selectLater(params.queue, body, before)) };
       },
-      "POST /queues/:queue/retry"({ params, body }: Call<Selection & Period>) {
+      "POST /queues/:queue/retry"({ params, body, response }: Call<Selection & Period, Counts>) {
         const { from, to } = body;
         const selected = select(params.queue, { states: ["failed"], ...body })
           .filter(({ since }) => from === undefined || since >= timeOf(from))
           .filter(({ since }) => to === undefined || since <= timeOf(to));
-        return rerunMany(model, selected, "retried");
+        return rerunMany(model, selected, "retried", response);
       },
-      "POST /tasks/change"({ body }: Call<Change>) {
+      "POST /tasks/change"({ body, response }: Call<Change, Counts>) {
         const { queue, ids, state } = body;
         const selection = ids ? { ids } : state ? { states: [state] } : {};
         const before = currentStates();
-        const first = change(select(queue, selection), body);
+        const { doubtful = 0, ...first } = change(select(queue, selection), body, response);
         const later = ["cancel", "delete"].includes(body.action)
           ? selectLater(queue, selection, before)
           : [];
-        const changed = Number(first["changed"]) + Number(change(later, body)["changed"]);
-        return later.length === 0 ? first : Number.isNaN(changed) ? {} : { changed };
+        const second = change(later, body, {});
+        const count = (first.changed ?? 0) + (second.changed ?? 0);
+        const changed = countNear(count, response.changed, doubtful + (second.doubtful ?? 0));
+        return { ...first, changed };
       },
     },
   };

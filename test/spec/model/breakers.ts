@@ -106,7 +106,8 @@ function approximateBreaker(model: Model, isShared: boolean): Breaker {
         surelyOpen = { from: model.now + agreementMs, until: model.now + openMs };
       }
       if (++failures < threshold && mayBeOpenUntil === null) return;
-      trippedAt = model.now;
+      const isOpen = surelyOpen && model.isDue(surelyOpen.from) && !model.isDue(surelyOpen.until);
+      if (!isOpen) trippedAt = model.now;
       mayBeOpenUntil = Math.max(mayBeOpenUntil ?? 0, model.now + openMs + agreementMs);
     },
     hold() {

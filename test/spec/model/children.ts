@@ -123,6 +123,7 @@ export function reportToParent(model: Model, child: Task): void {
 /** Takes back the failure of a step. Returns false if the step begins again instead. */
 export function reopen({ now }: Model, step: TaskStep): boolean {
   Object.assign(step, { state: "waiting", finishedAt: undefined, provisional: undefined });
+  step.reopenedAt = now;
   if (step.kind !== "child") return step.kind !== "run" && step.until !== undefined;
   Object.assign(step, { childState: undefined, childFailureReason: undefined });
   Object.assign(step, { cancelReason: undefined, precedesCleanup: false, hasCompensated: false });

@@ -14,6 +14,7 @@ export interface TaskStep {
   until?: number | undefined;
   /** When `until` was last found to have passed. */
   overdueAt?: number;
+  reopenedAt?: number;
   /** Whether it has failed or was canceled, and the handler has not acted on that. */
   provisional?: true | undefined;
   pinned?: true | undefined;
@@ -155,7 +156,7 @@ class TaskSteps {
       else {
         finishStep(model, step, step.kind === "sleep" ? "completed" : "timed_out");
         // A retry can reopen a wait whose time has passed.
-        step.finishedAt = Math.max(step.until, this.changedAt);
+        step.finishedAt = Math.max(step.until, this.changedAt, step.reopenedAt ?? 0);
       }
     }
   }
