@@ -784,10 +784,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     const isRetryable = settlement.kind === "nack" && !settlement.postpone;
     if (!isRetryable && settlement.kind !== "fail") return;
     if (state !== "running" || this.isGraceOver) return;
+    this.logThrown(task, err, !isRetryable || isLastAttempt(task));
+  }
+
+  private logThrown(task: LeasedTask["task"], err: unknown, isFinal: boolean): void {
     const fields = { err: this.loggable(err), ...logFieldsOf(task) };
-    const reason = describeThrown(err);
-    if (isRetryable && !isLastAttempt(task)) this.logger.warn(fields, `attempt failed: ${reason}`);
-    else this.logger.error(fields, `task failed: ${reason}`);
+    if (isFinal) this.logger.error(fields, `task failed: ${describeThrown(err)}`);
+    else this.logger.warn(fields, `attempt failed: ${describeThrown(err)}`);
   }
 
   /** The properties of an error may hold what the codec protects, as the `result` of a FailTask does. */
@@ -888,9 +891,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
         const isPostponed = held.settlement?.kind === "nack" && held.settlement.postpone;
         if (finishedAs === "canceled") this.emit("canceled", { task: held.workerTask });
         else if (isPostponed) this.emit("postponed", { ...end, delayMs });
-        else if (finishedAs === "failed")
+        else if (finishedAs === "failed") {
+          // Only the server knows that a step has used up its own attempts.
+          if (!isLastAttempt(held.task)) this.logThrown(held.task, outcome, true);
           this.emit("failed", { ...end, failureReason: "out_of_attempts" });
-        else this.emit("retried", { ...end, delayMs });
+        } else this.emit("retried", { ...end, delayMs });
         return;
       }
       default:

@@ -2,6 +2,7 @@
 import type { TestContext } from "node:test";
 import type { TaskConfig } from "../../../../../src/clients/typescript/define-task.ts";
 import {
+  type ClientLogger,
   createClient,
   defineTask,
   type HandlerContext,
@@ -32,6 +33,7 @@ export interface Setup {
   >;
   /** By default, the handler starts from the top after every suspension. */
   readonly worker?: WorkerSettings;
+  readonly logger?: ClientLogger;
   /** For a handler that waits for its time limit; see `TestServerOptions`. */
   readonly idleSeconds?: number;
   /** Serves a request for steps. `forward` sends it to the server. */
@@ -56,6 +58,7 @@ export async function startTask<Result>(
     others = [],
     config,
     worker: settings,
+    logger,
     idleSeconds = 60,
     intercept = (_, forward) => forward(),
     interceptOutput = (forward) => forward(),
@@ -74,6 +77,7 @@ export async function startTask<Result>(
     return intercept(items, () => link.send(request));
   };
   const client = createClient(server.url, {
+    ...(logger && { logger }),
     effects: { ...effects, testServer: { ...link, send } },
   });
   const job = defineTask({
