@@ -244,7 +244,7 @@ async function runBulkAction(
   session.output.print({ queue, [name]: count, rejected, reason }, () => [
     `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
   ]);
-  return count === 0 && rejected ? cliExitCodes.conflict : cliExitCodes.ok;
+  return rejected ? cliExitCodes.conflict : cliExitCodes.ok;
 }
 
 /** Retries the tasks of one group of `task errors`. */
@@ -274,7 +274,7 @@ async function retryErrorGroup(
   session.output.print({ queue, retried, reason }, () => [
     `${retried} retried${reason === undefined ? "" : `: ${reason}`}`,
   ]);
-  return retried === 0 && rejected > 0 ? cliExitCodes.conflict : cliExitCodes.ok;
+  return rejected > 0 ? cliExitCodes.conflict : cliExitCodes.ok;
 }
 
 interface QueueEventsFlags {
