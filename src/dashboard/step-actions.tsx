@@ -50,14 +50,14 @@ export function sendSignal(id: string, names: readonly string[], onDone: () => v
 }
 
 export function retryFromStep(
-  id: string,
+  { id, state }: { readonly id: string; readonly state: string },
   from: StepJson,
   steps: readonly StepJson[],
   onDone: () => void,
 ): void {
   const later = steps.filter(({ sequence }) => sequence > from.sequence);
   const hasChildren = [from, ...later].some(
-    ({ kind, state }) => kind === "child" && state === "waiting",
+    (step) => step.kind === "child" && step.state === "waiting",
   );
   const dropped =
     later.length === 0
@@ -70,7 +70,8 @@ export function retryFromStep(
     isDangerous: true,
     run: async () => {
       // Not repeated automatically, because a repeat would discard the step's new result too.
-      await call(`tasks/${pathOf(id)}/retry`, { method: "POST", body: { fromStep: from.name } });
+      const body = { fromStep: from.name, repeat: state === "completed" };
+      await call(`tasks/${pathOf(id)}/retry`, { method: "POST", body });
       refreshSummary();
       onDone();
       return `The task runs again from ${from.name}`;

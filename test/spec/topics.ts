@@ -635,7 +635,7 @@ const steps: Topic = {
           g,
           "POST /tasks/:id/retry",
           (task) => isFinished(task) && (hasSteps(task) || task.origin === "child"),
-          { force: g.maybe(0.2, true) },
+          { force: g.maybe(0.2, true), repeat: true },
         ),
     ],
     [3, (g) => onTask(g, "POST /tasks/:id/signals", hasSteps, signalFields(g))],
@@ -654,7 +654,10 @@ const steps: Topic = {
         const task = g.task(hasSteps);
         const fromStep = (task && g.pick(...stepsOf(task).steps)?.name) ?? "p";
         const body = { fromStep, discardSignals: g.maybe(0.4, true), force: g.maybe(0.2, true) };
-        return task ? request("POST /tasks/:id/retry", { id: task.name }, body) : null;
+        const repeat = body.discardSignals ? undefined : true;
+        return task
+          ? request("POST /tasks/:id/retry", { id: task.name }, { ...body, repeat })
+          : null;
       },
     ],
     [

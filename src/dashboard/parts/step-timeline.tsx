@@ -76,7 +76,7 @@ function StepRow(props: StepTimelineProps & { readonly step: StepJson }) {
         </Button>
       )}
       {hasRole("admin") && task.state !== "leased" && (
-        <Button variant="link" onClick={() => retryFromStep(task.id, step, record.steps, reload)}>
+        <Button variant="link" onClick={() => retryFromStep(task, step, record.steps, reload)}>
           Retry from here<span class="hidden">{`, ${name}`}</span>
         </Button>
       )}

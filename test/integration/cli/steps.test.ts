@@ -92,12 +92,13 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   assert.match(await run(`task steps ${id} --json`), /"payload":12345678901234567890/u);
   assert.equal((await json(`task get ${id}`)).steps.length, 3);
 
-  await run(`task retry ${id} --from-step unknown`, 4);
-  await run("task retry --idempotency-key order-7 --from-step charge");
+  await run(`task retry ${id} --from-step unknown --repeat`, 4);
+  assert.match(await run(`task retry ${id}`, 5), /has completed.* repeat/u);
+  await run("task retry --idempotency-key order-7 --from-step charge --repeat");
   await handle.result();
   assert.deepEqual(calls, ["quote", "charge", "charge"]);
   await worker.stop();
-  await run(`task retry ${id} --from-step approved --discard-signals`);
+  await run(`task retry ${id} --from-step approved --discard-signals --repeat`);
   assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);
 });
 

@@ -63,7 +63,7 @@ async function callSteps({ tasks, createWorker }: Client): Promise<void> {
   await worker.stop();
   assert.equal((await tasks.steps(handle.id)).signals[0]?.name, "other");
   assert.equal((await tasks.getStep(handle.id, "go")).result, 1);
-  assert.equal((await tasks.retry(handle.id, { fromStep: "go" })).state, "ready");
+  assert.equal((await tasks.retry(handle.id, { fromStep: "go", repeat: true })).state, "ready");
 }
 
 async function callBatches({ batches }: Client): Promise<void> {

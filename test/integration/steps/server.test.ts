@@ -84,7 +84,10 @@ for (const fairnessKey of ["a", "b", "c", "d"]) {
       [result, 7, { by: "ada" }],
     );
     await send(`POST /tasks/${id}/result`, { state: "completed" });
-    assert.equal((await send(`POST /tasks/${id}/retry`, { fromStep: "go" })).state, "ready");
+    assert.equal(
+      (await send(`POST /tasks/${id}/retry`, { fromStep: "go", repeat: true })).state,
+      "ready",
+    );
     assert.equal((await send(`GET /tasks/${id}/steps`)).steps.length, 1);
   });
 }

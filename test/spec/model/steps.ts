@@ -63,6 +63,7 @@ interface Retry {
   readonly fromStep?: string;
   readonly discardSignals?: boolean;
   readonly force?: boolean;
+  readonly repeat?: boolean;
 }
 
 function retryFinished(model: Model, task: Task, force = false): Expected {
@@ -127,7 +128,10 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
   return stepsOf(task).steps.some(isKept) || parentOf(model, task) !== undefined;
 }
 
-function retry(model: Model, task: Task, { fromStep, discardSignals, force }: Retry): Expected {
+function retry(model: Model, task: Task, body: Retry): Expected {
+  const { fromStep, discardSignals, force, repeat = force } = body;
+  if (task.state === "completed" && stepsOf(task).steps.length > 0 && !repeat)
+    return { code: "precondition_failed" };
   if (fromStep === undefined) return retryFinished(model, task, force);
   const own = stepsOf(task);
   const first = own.named(fromStep);

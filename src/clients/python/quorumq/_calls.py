@@ -363,9 +363,14 @@ async def step(transport: Transport, task_id: str, name: str) -> Step:
 
 
 async def retry(
-    transport: Transport, task_id: str, from_step: str | None, discard_signals: bool, force: bool
+    transport: Transport,
+    task_id: str,
+    from_step: str | None,
+    discard_signals: bool,
+    force: bool,
+    repeat: bool,
 ) -> Task:
-    fields: dict[str, Any] = {"discardSignals": discard_signals}
+    fields: dict[str, Any] = {"discardSignals": discard_signals, "repeat": repeat}
     if from_step is not None:
         fields["fromStep"] = from_step
     if force:

@@ -162,15 +162,17 @@ class Tasks:
         from_step: str | None = None,
         discard_signals: bool = False,
         force: bool = False,
+        repeat: bool = False,
     ) -> Task:
         """Runs a finished task again, with its attempts reset.
 
         `from_step` drops this step and all later ones; the task then only must not be running.
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
         task although its handler has already acted on its failure, for example by a refund.
+        A completed task with steps needs `repeat`, because they take effect a second time.
         """
         return run_blocking(
-            _calls.retry(self._transport, task_id, from_step, discard_signals, force)
+            _calls.retry(self._transport, task_id, from_step, discard_signals, force, repeat)
         )
 
 
@@ -282,8 +284,11 @@ class AsyncTasks:
         from_step: str | None = None,
         discard_signals: bool = False,
         force: bool = False,
+        repeat: bool = False,
     ) -> Task:
-        return await _calls.retry(self._transport, task_id, from_step, discard_signals, force)
+        return await _calls.retry(
+            self._transport, task_id, from_step, discard_signals, force, repeat
+        )
 
 
 class Client:

@@ -311,6 +311,7 @@ const retryTask: CommandType<RetryTaskCommand, StepActionResult> = {
     name: field.latin1,
     discardsSignals: field.bool,
     isForced: field.bool,
+    repeats: field.bool,
   }),
   number: 72,
   admission: (state, command) => ({

@@ -28,13 +28,19 @@ const roundingMs = 2;
 export const taskHasActed = new QueueError(
   "precondition_failed",
   "the task or one of its children has already acted on the failure, for example by a compensation: " +
-    "retry with fromStep at its first step to start over, or with force to continue anyway",
+    "retry with fromStep at its first step to start over; force continues, and keeps the results of steps that were undone",
 );
 
 export const parentHasActed = new QueueError(
   "precondition_failed",
   "the task's parent has already acted on the failure, for example by a compensation: " +
-    "retry the parent with fromStep at its first step to start over, or the task with force to continue anyway",
+    "retry the parent with fromStep at its first step to start over; force continues, even if the work was undone",
+);
+
+export const taskHasCompleted = new QueueError(
+  "precondition_failed",
+  "the task has completed, and its steps would take effect a second time: retry with repeat if that is intended",
+  { field: "repeat" },
 );
 
 const isOpenChildAt: EntryTest = (row, at) =>

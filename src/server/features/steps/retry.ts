@@ -25,7 +25,13 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
-import { checkDropping, keptKeysOf, parentHasActed, taskHasActed } from "./compensation.ts";
+import {
+  checkDropping,
+  keptKeysOf,
+  parentHasActed,
+  taskHasActed,
+  taskHasCompleted,
+} from "./compensation.ts";
 import {
   anyEntry,
   entryFlags,
@@ -39,7 +45,7 @@ import {
 import { noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
-import { hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
+import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
 
 export interface RetryOptions {
   /** The first step to drop; "" = none. */
@@ -51,6 +57,8 @@ export interface RetryOptions {
    * discarded even if another task needs it.
    */
   readonly isForced: boolean;
+  /** Whether the steps of a completed task may run again. `isForced` implies it. */
+  readonly repeats: boolean;
 }
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
@@ -75,6 +83,9 @@ function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boo
 export function retryOneTask(state: State, task: TaskPlace, options: RetryOptions) {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
+  const isUnintended = current === taskState.completed && !options.repeats && !options.isForced;
+  if (isUnintended && stepNumberOf(block, offset) > 0 && directoryOf(state, task).some(isStepAt))
+    return taskHasCompleted;
   if (options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
     const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;

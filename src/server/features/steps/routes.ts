@@ -127,7 +127,7 @@ export const stepRoutes = [
     response: [200, taskSchema, "The task"],
     async handle(call) {
       const id = requestedId(call);
-      const { fromStep, discardSignals = false, force = false } = call.body;
+      const { fromStep, discardSignals = false, force = false, repeat = false } = call.body;
       if (fromStep === undefined && discardSignals) {
         throw fieldError("discardSignals", "requires fromStep");
       }
@@ -135,9 +135,10 @@ export const stepRoutes = [
         taskId: pathTaskId(call),
         ...(fromStep && { fromStep, discardSignals }),
         ...(force && { force }),
+        ...(repeat && { repeat }),
       };
       const name = encodeStepName(fromStep ?? "");
-      const options = { name, discardsSignals: discardSignals, isForced: force };
+      const options = { name, discardsSignals: discardSignals, isForced: force, repeats: repeat };
       await audited(call, "retry task", target, () => call.service.retry(call.tenant, id, options));
       const task = await readVisibleTask(call, id);
       return heldJson(call, contentBytesOf(task), () => call.json.task(task));

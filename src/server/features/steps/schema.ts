@@ -151,9 +151,12 @@ export const retryTaskBody = strictObject({
   discardSignals: Optional(
     boolean("Whether the signals of the dropped steps are deleted, not read again; default: false"),
   ),
+  repeat: Optional(
+    boolean("Whether the steps of a completed task may take effect a second time; default: false"),
+  ),
   force: Optional(
     boolean(
-      "Whether the failed steps run again although the task or its parent has acted on the failure, and a completed task although a successor needs its result",
+      "Whether the task continues although a compensation may have undone its work, which can ship a refunded order, and a completed task runs again although a successor needs its result",
     ),
   ),
 });

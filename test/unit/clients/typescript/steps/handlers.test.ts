@@ -83,7 +83,7 @@ describe("step.run", () => {
       }),
     );
     await advance("1m");
-    await client.tasks.retry(handle.id, { fromStep: "pages" });
+    await client.tasks.retry(handle.id, { fromStep: "pages", repeat: true });
     assert.deepEqual([await handle.result(), pages], [3, [0, 1, 1, 2, 0, 1, 2]]);
   });
 

@@ -166,7 +166,7 @@ test("names can be any text", async (t) => {
   const [key] = (await handle.result()) as unknown[];
   assert.match(String(key), /:M%C3%BCnchen [ -~]+$/u);
   assert.equal((await client.tasks.getStep(handle.id, name)).name, name);
-  await client.tasks.retry(handle.id, { fromStep: name });
+  await client.tasks.retry(handle.id, { fromStep: name, repeat: true });
   assert.deepEqual(await handle.result(), [String(key).replace(":", ".1:"), 1]);
   await assert.rejects(handle.signal("ü".repeat(128)), { code: "invalid_argument" });
 });

@@ -32,7 +32,7 @@ async function startOrder(t: TestContext, onError: "throw" | "refund" | "refund 
   });
   await advance("1m");
   async function retry(options = {}): Promise<string> {
-    await client.tasks.retry(handle.id, options);
+    await client.tasks.retry(handle.id, { repeat: true, ...options });
     await advance("1m");
     return [...effects.values()].join();
   }
@@ -51,6 +51,13 @@ for (const onError of ["refund", "refund and return"] as const) {
 test("force continues after a compensation", async (t) => {
   const { retry } = await startOrder(t, "refund");
   assert.equal(await retry({ fromStep: "ship", force: true }), "charge,refund,ship");
+});
+
+test("a repeated retry does not charge and ship a second time", async (t) => {
+  const { retry } = await startOrder(t, "refund");
+  assert.equal(await retry({ fromStep: "charge", repeat: false }), "charge,refund,charge,ship");
+  for (const options of [{}, { fromStep: "charge" }])
+    await assert.rejects(retry({ ...options, repeat: false }), { ...refused, field: "repeat" });
 });
 
 test("each retry of a completed task takes effect", async (t) => {
@@ -100,7 +107,10 @@ test("a retry from a wait does not keep a charge that its timeout has refunded",
     await step.run(approval ? "ship" : "refund", () => null);
   });
   await advance("1m");
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "approval" }), /"charge"/u);
+  await assert.rejects(
+    client.tasks.retry(handle.id, { fromStep: "approval", repeat: true }),
+    /"charge"/u,
+  );
 });
 
 test("a run without steps does not bring back the keys of the run before it", async (t) => {
@@ -111,7 +121,7 @@ test("a run without steps does not bring back the keys of the run before it", as
   });
   for (let i = 0; i < 3; i++) {
     await advance("1s");
-    if (i < 2) await client.tasks.retry(handle.id);
+    if (i < 2) await client.tasks.retry(handle.id, { repeat: true });
   }
   assert.equal(new Set(keys).size, 2);
 });
@@ -210,7 +220,10 @@ test("a refund in a finished round of a loop is remembered", async (t) => {
     });
   });
   await advance("1m");
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "rounds" }), refused);
+  await assert.rejects(
+    client.tasks.retry(handle.id, { fromStep: "rounds", repeat: true }),
+    refused,
+  );
 });
 
 test("a retry from a step does not drop a refund that is still owed", async (t) => {
@@ -237,4 +250,15 @@ test("a step that has completed beside the failed one keeps its key", async (t) 
   await client.tasks.retry(handle.id, { fromStep: "mail" });
   await advance("1m");
   assert.equal(keys.size, 1);
+});
+
+test("a task whose step has used up its attempts is logged as failed", async (t) => {
+  const errors: string[] = [];
+  const error = (_: object, text: string) => void errors.push(text);
+  const logger = { debug: succeed, info: succeed, warn: succeed, error, child: () => logger };
+  const charge = () => Promise.reject(new Error("down"));
+  const setup = { options: { maxAttempts: 3 }, logger };
+  const { advance } = await startTask(t, ({ step }) => step.run("charge", charge), setup);
+  await advance("1m");
+  assert.deepEqual(errors, ["task failed: down"]);
 });

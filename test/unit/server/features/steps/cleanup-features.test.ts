@@ -413,7 +413,7 @@ describe("a workflow whose tasks clean up", () => {
       await node.finish(first, { state: "completed", result: 7 });
       const lease = await node.claim();
       async function assertRefused() {
-        for (const body of [{}, { fromStep: "rent" }]) {
+        for (const body of [{ repeat: true }, { fromStep: "rent", repeat: true }]) {
           const response = await node.send("POST /tasks/:id/retry", first.id, body);
           assertHas(response, { code: "precondition_failed" });
           assert.ok(JSON.stringify(response).includes(lease.id));
@@ -432,7 +432,7 @@ describe("a workflow whose tasks clean up", () => {
       const cleanup = await node.claim();
       assertHas(Reflect.get(cleanup.results, "a"), { state: "completed", result: 7 });
       await node.op(cleanup, "finish", undefined, { outcome: "cleaned_up" });
-      await node.must("POST /tasks/:id/retry", first.id);
+      await node.must("POST /tasks/:id/retry", first.id, { repeat: true });
       await node.check();
     });
   }

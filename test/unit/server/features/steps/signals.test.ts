@@ -95,7 +95,11 @@ describe("a signal", () => {
       for (const payload of [1, 2, 3, 4]) await node.signal(lease, "s", { payload });
       for (const name of ["a", "b", "c"]) await node.receive(lease, name, { signal: "s" });
       await node.finish(lease);
-      await node.must("POST /tasks/:id/retry", lease.id, { fromStep: "b", discardSignals });
+      await node.must("POST /tasks/:id/retry", lease.id, {
+        fromStep: "b",
+        discardSignals,
+        repeat: true,
+      });
       assert.deepEqual(await unread(node, lease), discardSignals ? [4] : [2, 3, 4]);
       await node.check();
     });
