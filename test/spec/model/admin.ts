@@ -88,7 +88,7 @@ export function rerunOne(model: Model, task: Task, force = false): Expected | un
   return { code: code ?? "precondition_failed" };
 }
 
-type Counts = Partial<Record<"retried" | "changed" | "rejected", number>>;
+type Counts = Partial<Record<"retried" | "changed" | "rejected", number | undefined>>;
 
 /** Returns the product's count if it is within `doubtful` of the model's. */
 const countNear = (count: number, shown: number | undefined, doubtful: number) =>
