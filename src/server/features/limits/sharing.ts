@@ -48,13 +48,13 @@ export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): n
     const [next] = keys?.values() ?? [];
     return next && shareOfKey(next) === 0 ? 0 : share;
   }
-  // A claim takes a task of each key in turn. It stops at the first key whose permits are short.
+  // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
   share = Math.min(share, own.open);
   let before = 0;
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
     const ofKey = shareOfKey(keyQueue);
-    if (ofKey < keyQueue.available) return Math.min(share, before + ofKey);
-    before++;
+    if (ofKey < keyQueue.available) share = Math.min(share, before + ofKey);
+    if (++before >= share) return share;
   }
   const count = (keys?.size ?? 0) + (limiter.parked[own.priority]?.waiting.size ?? 0);
   return before < count ? Math.min(share, Math.max(1, before)) : share;

@@ -100,6 +100,19 @@ test("a claim stops before a key whose permits a higher priority needs", () => {
   deepEqual([...open(5), queue?.leased], [0, 5, 2]);
 });
 
+test("a claim does not pass a short key to one whose only permit a higher priority needs", () => {
+  const { h, open, wait } = begin(9, "ann");
+  const [shard] = h.shards;
+  shard.apply({ kind: "setQueue", tenant, queue: "c", settings: { limits: ["api"] } });
+  shard.create("b", 1, 9, "bob");
+  const [queue] = ["bob", "ann"].map((key) => shard.create("c", 10, 0, key));
+  wait("c", 1, 50);
+  wait("b", 1, 50);
+  shard.apply({ kind: "setLimit", tenant, name: "api", settings: { perKey: { concurrency: 5 } } });
+  h.waiters.wake(shard.asShard, queue as WorkQueue);
+  deepEqual([...open(5), queue?.leased], [0, 6, 1]);
+});
+
 for (const priority of [0, 5]) {
   test(`a limited queue does not shorten the claims of a backlog with priority ${priority}`, () => {
     const { h, wait } = begin();
