@@ -118,7 +118,7 @@ class StepTest(StepCase):
         self.assertEqual(attempts, [(f"{handle.id}:flaky", number) for number in (1, 1, 2)])
         self.assertEqual(self.client.tasks.get_step(handle.id, "large/50% ?").result, "x" * 100_000)
 
-        self.client.tasks.retry(handle.id, from_step="nothing", force=True)
+        self.client.tasks.retry(handle.id, from_step="nothing", force=True, repeat=True)
         handle.result(DEADLINE)
         self.assertEqual(calls, [1, 2, 3, 4, 3, 4])
         self.assertEqual(attempts[-1][0], f"{handle.id}.1:flaky")

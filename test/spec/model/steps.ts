@@ -129,7 +129,7 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
 }
 
 function retry(model: Model, task: Task, body: Retry): Expected {
-  const { fromStep, discardSignals, force, repeat = force } = body;
+  const { fromStep, discardSignals, force, repeat } = body;
   if (task.state === "completed" && stepsOf(task).steps.length > 0 && !repeat)
     return { code: "precondition_failed" };
   if (fromStep === undefined) return retryFinished(model, task, force);

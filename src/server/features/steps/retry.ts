@@ -57,7 +57,7 @@ export interface RetryOptions {
    * discarded even if another task needs it.
    */
   readonly isForced: boolean;
-  /** Whether the steps of a completed task may run again. `isForced` implies it. */
+  /** Whether the steps of a completed task may run again. */
   readonly repeats: boolean;
 }
 
@@ -83,7 +83,7 @@ function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boo
 export function retryOneTask(state: State, task: TaskPlace, options: RetryOptions) {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
-  const isUnintended = current === taskState.completed && !options.repeats && !options.isForced;
+  const isUnintended = current === taskState.completed && !options.repeats;
   if (isUnintended && stepNumberOf(block, offset) > 0 && directoryOf(state, task).some(isStepAt))
     return taskHasCompleted;
   if (options.name !== "") return retryFromStep(state, task, options);

@@ -56,7 +56,7 @@ test("force continues after a compensation", async (t) => {
 test("a repeated retry does not charge and ship a second time", async (t) => {
   const { retry } = await startOrder(t, "refund");
   assert.equal(await retry({ fromStep: "charge", repeat: false }), "charge,refund,charge,ship");
-  for (const options of [{}, { fromStep: "charge" }])
+  for (const options of [{}, { fromStep: "charge" }, { force: true }])
     await assert.rejects(retry({ ...options, repeat: false }), { ...refused, field: "repeat" });
 });
 

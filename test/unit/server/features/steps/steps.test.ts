@@ -577,7 +577,7 @@ describe("a task that runs again", () => {
     assertHas(await node.task(child), { error: "PARENT_CANCELED" });
     await node.finish(await node.claim());
     assertHas(await retry("bad"), { code: "precondition_failed" });
-    await node.must("POST /tasks/:id/retry", id, { fromStep: "bad", force: true });
+    await node.must("POST /tasks/:id/retry", id, { fromStep: "bad", force: true, repeat: true });
     assert.equal(await node.states(id), "ok:completed");
     await node.check();
   });
