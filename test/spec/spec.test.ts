@@ -342,3 +342,19 @@ test("a queue gets the permits of two limits in one shard while one is due to an
     { kind: "wait", ms: 2600 },
   ]);
 });
+
+test("a retry does not count on a predecessor that has compensated for its work", async () => {
+  const member = (name: string, after?: string[]) => ({ name, queue: "a", payload: name, after });
+  const send = (item: object) =>
+    request("POST /tasks/steps", {}, { items: [{ taskId: "p", leaseToken: "latest", ...item }] });
+  await check(1, [
+    request("POST /workflows", {}, { id: "f", tasks: [member("p"), member("s", ["p"])] }),
+    request(claimRoute, {}, {}),
+    send({ op: "wait", name: "v" }),
+    send({ op: "open" }),
+    request("POST /tasks/:id/cancel", { id: "p" }, {}),
+    send({ op: "confirm" }),
+    send({ op: "finish", outcome: "cleaned_up" }),
+    request("POST /queues/:queue/retry", { queue: "a" }, { states: ["canceled"] }),
+  ]);
+});

@@ -23,11 +23,13 @@ export type Veto = (block: TaskBlock, offset: number) => boolean;
 
 /** `S` is `State`, which cannot be imported here because it holds the guards. */
 export interface RetryGuard<S> {
+  /** Whether its verdict on a task depends on which others are retried. Such guards are asked last. */
+  readonly isJoint?: true;
   /** Returns what `veto` needs in memory for these tasks; see `CommandType.prefetch`. */
   prefetch(state: S, groups: readonly TaskGroup[]): Prefetch[] | null;
   /**
    * Evaluates the tasks of a command together, because rerunning one may allow another to run.
-   * @param groups - without the tasks that the guards of earlier modules have rejected
+   * @param groups - without the tasks that earlier guards have rejected
    * @param isForced - whether to disregard `dependentOf`
    */
   veto(state: S, groups: readonly TaskGroup[], isForced?: boolean): Veto;

@@ -174,7 +174,9 @@ export class ModuleRegistry {
   createState(isEmpty: boolean): State {
     const state = new State(isEmpty, this.createLimiters);
     state.stored.owners = this.rowOwners;
-    state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
+    state.guards = this.modules
+      .flatMap(({ guard }) => guard ?? [])
+      .sort((a, b) => Number(a.isJoint ?? false) - Number(b.isJoint ?? false));
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.tokenHooks = this.modules.flatMap(({ tokensOvertaken }) => tokensOvertaken ?? []);
     state.taskSources = this.modules.flatMap(({ taskSources }) => taskSources ?? []);

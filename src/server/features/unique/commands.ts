@@ -421,6 +421,7 @@ function vetoOf(state: State, store: StoreReader, groups: readonly TaskGroup[]):
 
 /** A retried task needs its key. A superseded task never gets it: it would run after the newer one. */
 const guard: RetryGuard<State> = {
+  isJoint: true,
   prefetch(state, groups) {
     let missing: Prefetch[] | null = null;
     for (const key of new Set(Array.from(uniqueTasksOf(groups), ({ rowKey }) => rowKey))) {

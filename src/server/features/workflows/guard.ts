@@ -18,6 +18,7 @@ import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./s
 import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
 
 export const workflowGuard: RetryGuard<State> = {
+  isJoint: true,
   prefetch(state, groups) {
     const ids = [...new Set(groups.flatMap(({ block }) => workflowIdOf(block) ?? []))];
     // Cached workflows need their rows too, because loading the others may evict them.
