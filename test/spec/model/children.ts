@@ -61,7 +61,9 @@ export function cancelChild(model: Model, step: TaskStep, reason: TaskStep["canc
 export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
   if (!child || isUnlinked || child.state === "completed" || child.state === "deleted") return;
   child.isAbandoned = true;
-  for (const step of stepsOf(child).steps) if (step.provisional) abandon(model, step);
+  const endsWithIt = (step: TaskStep) => isUnfinished(child) && isPending(step) && !step.cleanup;
+  for (const step of stepsOf(child).steps)
+    if (step.provisional || endsWithIt(step)) abandon(model, step);
   cancelForParent(model, child);
 }
 

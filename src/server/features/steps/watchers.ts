@@ -51,6 +51,7 @@ import {
   hasFlag,
   hasName,
   isOpenFailureAt,
+  isWaitingAt,
   kindOf,
   newEntry,
   ofKind,
@@ -406,7 +407,11 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
   const current = block.get(col.STATE, offset);
   if (kind === "abandon" && linkId === taskId && current !== taskState.completed) {
     steps.flags |= stepFlags.isAbandoned;
-    for (const step of steps.select(isOpenFailureAt)) sendToChild(steps, step, "abandon");
+    // The children that the cancel ends are told now, because the task may be removed before they report.
+    const isAffected: EntryTest = (row, at) =>
+      isOpenFailureAt(row, at) ||
+      (!isFinished(current) && isWaitingAt(row, at) && !hasFlag(row, at, entryFlags.isCleanup));
+    for (const step of steps.select(isAffected)) sendToChild(steps, step, "abandon");
     steps.commit();
   }
   if (isFinished(current)) return;

@@ -320,6 +320,19 @@ for (const shards of [1, 4]) {
       },
     );
 
+    scenario(
+      "does not revive the child of a dropped child that was removed",
+      async (tree, node) => {
+        await node.must("PUT /queues/:queue", "kids", { singleShard: true, maxFailed: 0 });
+        const [parent] = await tree.family();
+        await tree.settle();
+        const leaf = await node.invoke(await node.claim("kids"), "leaf", { queue: "leaves" });
+        await tree.retry(parent, { fromStep: "kid" });
+        assert.equal(await tree.states(leaf), "canceled");
+        assertHas(await tree.retry(leaf), { code: "precondition_failed" });
+      },
+    );
+
     scenario("restarts the timeout of a child that has timed out", async (tree, node) => {
       let lease = await node.lease(roots);
       const task = { queue: "kids", payload: 1 };
