@@ -7,7 +7,7 @@ import { finishStep, isPending, parentOf, refuses, stepsOf, type TaskStep } from
 /** What follows from a request once it has moved all the tasks that it names. */
 const effects = new WeakMap<Model, (() => void)[]>();
 
-function later(model: Model, effect: () => void): void {
+export function later(model: Model, effect: () => void): void {
   effects.set(model, [...(effects.get(model) ?? []), effect]);
 }
 

@@ -16,6 +16,7 @@ import { executeItem, type Item, type ItemResult } from "./step-items.ts";
 import {
   isEnding,
   isFinished,
+  isQueued,
   isUnfinished,
   isWaiting,
   type Task,
@@ -247,7 +248,8 @@ export const steps: Feature = (model) => ({
       reopenInParent(model, task);
     }
     if (task.state === "failed") heal(model, task);
-    if (!task.ending) own.isUnwound = false;
+    // A superseded task is canceled by the same move that would return it to its queue.
+    if (!task.ending && !(task.isSuperseded && isQueued(task))) own.isUnwound = false;
     if (task.state === "completed") task.isAbandoned = false;
     if (task.state === "completed" || (!task.ending && isUnfinished(task))) task.isDecided = false;
     if (isUnfinished(task) || !unfinishedStates.some((state) => state === from)) return;
