@@ -61,10 +61,11 @@ export function cancelChild(model: Model, step: TaskStep, reason: TaskStep["canc
 export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
   if (!child || isUnlinked || child.state === "completed" || child.state === "deleted") return;
   child.isAbandoned = true;
-  const endsWithIt = (step: TaskStep) => isUnfinished(child) && isPending(step) && !step.cleanup;
-  for (const step of stepsOf(child).steps)
-    if (step.provisional || endsWithIt(step)) abandon(model, step);
+  const { steps } = stepsOf(child);
+  const waiting = steps.filter((step) => isUnfinished(child) && isPending(step) && !step.cleanup);
+  for (const step of steps) if (step.provisional) abandon(model, step);
   cancelForParent(model, child);
+  for (const step of waiting) abandon(model, step);
 }
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
