@@ -45,7 +45,7 @@ import {
 import { noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
-import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
+import { hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
 
 export interface RetryOptions {
   /** The first step to drop; "" = none. */
@@ -84,7 +84,11 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
   const isUnintended = current === taskState.completed && !options.repeats;
-  if (isUnintended && stepNumberOf(block, offset) > 0 && directoryOf(state, task).some(isStepAt))
+  if (
+    isUnintended &&
+    stepNumberOf(block, offset) > 0 &&
+    new TaskSteps(state, block, offset).some(isStepAt)
+  )
     return taskHasCompleted;
   if (options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
