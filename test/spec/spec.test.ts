@@ -358,3 +358,19 @@ test("a retry does not count on a predecessor that has compensated for its work"
     request("POST /queues/:queue/retry", { queue: "a" }, { states: ["canceled"] }),
   ]);
 });
+
+test("two queues with the same two limits do not each hold the permit that the other needs", async () => {
+  const join = (queue: string) => request("PUT /queues/:queue", { queue }, { limits: ["m", "n"] });
+  await check(4, [
+    request("PUT /limits/:name", { name: "n" }, { rate: 1 }),
+    join("b"),
+    request(claimRoute, {}, { waitSeconds: 20 }),
+    request("PUT /limits/:name", { name: "m" }, { concurrency: 2 }),
+    request("POST /tasks", {}, { queue: "a", payload: "running" }),
+    join("a"),
+    request("POST /tasks/bulk", {}, { tasks: [{ queue: "a", payload: "a" }] }),
+    request(claimRoute, {}, { waitSeconds: 20 }),
+    request("POST /tasks", {}, { queue: "b", payload: "b" }),
+    { kind: "wait", ms: 2600 },
+  ]);
+});

@@ -146,9 +146,12 @@ class Division {
     // A shard's share may be filled by another queue's tasks, or be meant for them. Going by shards
     // alone, two limits of a queue could then give their permits to different shards.
     const isBelowShare = ({ shard }: Entry) => fairOf(shard) > (used[shard] as number);
-    const due = waiting.filter(
-      (entry) => underserved.has(entry) || (entitled.has(entry) && isBelowShare(entry)),
-    );
+    const isDue = (entry: Entry) =>
+      underserved.has(entry) || (entitled.has(entry) && isBelowShare(entry));
+    // Shares differ between limits. Queues with several must not overtake each other, or each could
+    // wait for a permit that the other holds.
+    const last = waiting.findLastIndex((entry) => entry.limits.length > 0 && isDue(entry));
+    const due = waiting.filter((entry, i) => isDue(entry) || (entry.limits.length > 0 && i < last));
     this.give(due, fairOf);
     this.give(
       waiting,
