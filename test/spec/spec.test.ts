@@ -374,3 +374,38 @@ test("two queues with the same two limits do not each hold the permit that the o
     { kind: "wait", ms: 2600 },
   ]);
 });
+
+test("a limit gives its rate permits to the shard that has a permit of its concurrency", async () => {
+  await check(4, [
+    request("PUT /limits/:name", { name: "m" }, { rate: 4 }),
+    request("PUT /limits/:name", { name: "n" }, { concurrency: 3, rate: 4, burst: 1 }),
+    request(
+      "PUT /queues/:queue",
+      { queue: "a" },
+      { leaseSeconds: 5, backoffSeconds: 0.2, limits: ["n"] },
+    ),
+    request("PUT /queues/:queue", { queue: "b" }, {}),
+    request(
+      "POST /tasks/unique",
+      {},
+      { queue: "a", payload: "t10", delaySeconds: 0.3, uniqueKey: "v" },
+    ),
+    request("POST /tasks", {}, { queue: "a", payload: "t11", delaySeconds: 0.3 }),
+    request(
+      "POST /workflows",
+      {},
+      { id: "f", deadlineSeconds: 1.33, tasks: [{ name: "t12", queue: "a", payload: "t12" }] },
+    ),
+    request("POST /tasks/bulk", {}, { tasks: [{ queue: "a", payload: "t13", cost: 9 }] }),
+    { kind: "wait", ms: 150 },
+    request(claimRoute, {}, {}),
+    { kind: "wait", ms: 1100 },
+    request(claimRoute, {}, {}),
+    request(claimRoute, {}, { waitSeconds: 3 }),
+    { kind: "wait", ms: 2600 },
+    { kind: "wait", ms: 2600 },
+    request(claimRoute, {}, { waitSeconds: 3 }),
+    { kind: "wait", ms: 1100 },
+    { kind: "wait", ms: 400 },
+  ]);
+});

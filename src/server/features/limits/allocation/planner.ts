@@ -52,14 +52,23 @@ const remainderTurnMs = 2_000;
 
 type Kind = keyof Permits;
 type Entry = QueueBacklog & QueueDemand & { readonly shard: number };
+/** Returns whether the limit's concurrency lets the entry's shard start a task. */
+type HasSlot = (entry: Entry) => boolean;
 
 /** Returns the permits that each shard should have. */
 export function planAllocations(total: Permits, reported: readonly ShardLoad[]): Permits[] {
   const loads = reported.map((load) => ({ ...load, need: permitsNeeded(load, total) }));
   const queues = inTurnOrder(loads);
-  const partsOf = (kind: Kind) =>
-    Number.isFinite(total[kind]) ? new Division(kind, total[kind], loads, queues).plan() : [];
-  const [tasks, permits] = [partsOf("tasks"), partsOf("permits")];
+  const partsOf = (kind: Kind, hasSlot: HasSlot) =>
+    Number.isFinite(total[kind])
+      ? new Division(kind, total[kind], loads, queues).plan(hasSlot)
+      : [];
+  const tasks = partsOf("tasks", () => true);
+  const permits = partsOf(
+    "permits",
+    ({ shard }) =>
+      (tasks[shard] ?? Number.POSITIVE_INFINITY) > (loads[shard] as ShardLoad).used.tasks,
+  );
   // Usage exceeds the limit if it was lowered, or attached to a queue with running tasks. A shard must
   // then not reuse the permit of a task that ends.
   const excess = sum(loads.map(({ used }) => used.tasks)) - total.tasks;
@@ -128,7 +137,7 @@ class Division {
     this.free = Math.max(0, total - sum(this.used));
   }
 
-  plan(): number[] {
+  plan(hasSlot: HasSlot): number[] {
     const { used, parts, loads } = this;
     const targets = loads.map(({ target }) => target[this.kind]);
     const ready = this.groups.flat().filter((entry) => entry.ready > 0);
@@ -142,6 +151,7 @@ class Division {
 
     const { fair, underserved, entitled } = this.fairShares();
     const waiting = ready.filter((entry) => entry.waiting > 0);
+    waiting.sort((a, b) => Number(hasSlot(b)) - Number(hasSlot(a)));
     const fairOf = (shard: number) => fair[shard] as number;
     // A shard's share may be filled by another queue's tasks, or be meant for them. Going by shards
     // alone, two limits of a queue could then give their permits to different shards.
@@ -151,7 +161,12 @@ class Division {
     // Shares differ between limits. Queues with several must not overtake each other, or each could
     // wait for a permit that the other holds.
     const last = waiting.findLastIndex((entry) => entry.limits.length > 0 && isDue(entry));
-    const due = waiting.filter((entry, i) => isDue(entry) || (entry.limits.length > 0 && i < last));
+    // For the same reason, rate permits follow those of the concurrency.
+    const isMisplaced = waiting.some((entry) => isDue(entry) && !hasSlot(entry));
+    const due = waiting.filter(
+      (entry, i) =>
+        isDue(entry) || (entry.limits.length > 0 && i < last) || (isMisplaced && hasSlot(entry)),
+    );
     this.give(due, fairOf);
     this.give(
       waiting,
