@@ -46,6 +46,8 @@ export const startDeadlines: Feature = (model) => {
         const isDelayed = task.state === "delayed" && model.shown(task)?.state !== "expired";
         if (isDelayed && model.settings(task.queue).ordered) continue;
         if (!model.isDue(deadlines.get(task) as number)) continue;
+        // A claim at the very instant of the deadline may come first.
+        if (deadlines.get(task) === model.now && model.shown(task)?.state === "leased") continue;
         const isAlive = ["delayed", "ready"].includes(model.shown(task)?.state ?? "");
         if (isAlive && mayHaveBeenHeld(task)) model.enqueue(task, "earlierTasksFinished");
         else model.move(task, "missedStart", "expired");

@@ -60,7 +60,14 @@ export interface QueueWalker {
 export interface BlockSource {
   block(key: string): TaskBlock | undefined;
   isKnownAbsent(key: string): boolean;
+  isFuture(dueMs: number): boolean;
 }
+
+/**
+ * How far `expire` may lag before claims wait for it, in ms. Without this, the first task of an overloaded
+ * queue would always have just missed its start.
+ */
+export const expiryLagMs = 1000;
 
 export class ReadyListWalker implements QueueWalker {
   private readonly source: BlockSource;
@@ -104,6 +111,10 @@ export class ReadyListWalker implements QueueWalker {
 
   /** Adds one task to the plan. Returns false if it does not fit. */
   protected add(plan: ClaimPlan, segment: Segment, block: TaskBlock, offset: number): boolean {
+    if (block.hasOptionalColumns && this.isStale(block, offset)) {
+      plan.full = true;
+      return false;
+    }
     const size = block.get(col.SIZE, offset) + responseOverheadBytes + 2 * block.queue.name.length;
     const runsAlone = block.hasOptionalColumns && isSuspect(block, offset);
     const isApart = runsAlone || plan.hasSuspect;
@@ -127,6 +138,12 @@ export class ReadyListWalker implements QueueWalker {
     }
     this.offset = offset + 1;
     return true;
+  }
+
+  /** After an outage, `expire` needs many commands to reach all tasks that have missed their start. */
+  private isStale(block: TaskBlock, offset: number): boolean {
+    if (!block.waitsForStart(offset)) return false;
+    return !this.source.isFuture(block.getOptional(col.START_BY, offset) + expiryLagMs);
   }
 
   /** Requests whatever the list's first task needs in memory. */

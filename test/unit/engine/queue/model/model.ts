@@ -12,6 +12,7 @@ import {
 } from "../../../../../src/common/base/task/id.ts";
 import { type Settings, taskExists } from "../../../../../src/engine/queue/command.ts";
 import { failureReason, taskState } from "../../../../../src/engine/queue/state/block.ts";
+import { expiryLagMs } from "../../../../../src/engine/queue/state/ready-walker.ts";
 import { defaultSettings } from "../../../../../src/engine/queue/state/state.ts";
 import type { ScheduleDefinition } from "../../../../../src/server/features/schedules/state.ts";
 import {
@@ -440,7 +441,8 @@ export class Model {
             const size = task.size + 420 + 2 * task.block.queue.name.length;
             const isApart = this.isSuspect(task) || this.isSuspect(taken[0]);
             const isLeft = op.leavesSuspects && this.isSuspect(task);
-            if (isLeft || (bytes > 0 && (isApart || bytes + size > op.bytesMax))) {
+            const isStale = mustStart(task) && task.startBy + expiryLagMs <= this.now;
+            if (isLeft || isStale || (bytes > 0 && (isApart || bytes + size > op.bytesMax))) {
               full = true;
               break;
             }
