@@ -42,7 +42,9 @@ export const fairness: Feature = (model) => {
         costOf(one) > (lastCosts.get(one.queue) ?? 1) &&
         model.rules.some((rules) => rules.hasRate?.(one));
       const isForeseen = ({ queue }: Task) =>
-        !leftWaiting.some((one) => one.queue === queue && isUnderestimated(one));
+        !model.tasks.some(
+          (one) => one.queue === queue && one.state === "ready" && isUnderestimated(one),
+        );
       const isRival = (other: Task) =>
         compete(task, other) && !mayFollow(other) && isForeseen(other);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
