@@ -7,6 +7,21 @@
 import { type Delivery, Difference, type Model } from "./model.ts";
 import { type Task, toMs } from "./task.ts";
 
+/** When a claim that wanted a ready task last ended empty. */
+const missedAt = new WeakMap<Task, number>();
+
+/** limits.md: an empty claim draws a limit's permits to its shard. Returns when one last did so for another queue. */
+function lastRivalClaim(model: Model, task: Task): number {
+  const { limits = [] } = model.settings(task.queue);
+  const isRival = ({ queue, state, shard, priority }: Task) =>
+    state === "ready" &&
+    queue !== task.queue &&
+    shard !== task.shard &&
+    priority >= task.priority &&
+    limits.some((name) => model.settings(queue).limits?.includes(name));
+  return Math.max(0, ...model.tasks.filter(isRival).map((one) => missedAt.get(one) ?? 0));
+}
+
 export interface ClaimFields {
   readonly queues?: readonly string[];
   readonly count?: number;
@@ -77,7 +92,7 @@ export class Claim {
       // A delay that has begun may run its course, even if its reason is gone.
       const allowed = Math.max(delay, model.startDelay(task, this.isWaiting));
       this.overdue.set(task, { since, delay: allowed });
-      if (!model.isDue(since + allowed)) continue;
+      if (!model.isDue(Math.max(since, lastRivalClaim(model, task)) + allowed)) continue;
       const detail = `a worker asks for ${task.name}, which could start since ${since} ms`;
       throw new Difference("liveness", detail);
     }
@@ -89,6 +104,8 @@ export class Claim {
     if (model.now > this.end || model.now < this.end - waitMarginMs) {
       throw new Difference("wait", `a claim should wait until ${this.end} ms, not ${model.now} ms`);
     }
+    for (const task of model.tasks)
+      if (task.state === "ready" && this.wants(task)) missedAt.set(task, model.now);
     // A task that becomes ready at the very end of a wait may come too late.
     if (model.step === this.step) this.checkWaiting();
   }
