@@ -170,13 +170,24 @@ export const admin: Feature = (model) => {
     cancel(model, task, force);
   }
 
+  /** The cancel of a purged parent may move its child in a later shard out of the selected states. */
+  function stillSelected(selected: readonly Task[]): Task[] {
+    return selected.filter((task) => {
+      const [parent] = parentOf(model, task) ?? [];
+      if (!isUnfinished(task) || !parent) return true;
+      const { state = task.state } = model.shown(task) ?? {};
+      return parent.shard >= task.shard || !selected.includes(parent) || state === task.state;
+    });
+  }
+
   function change(tasks: Task[], body: Change, shown: Counts): Counts & { doubtful?: number } {
     const { action, ids, state, runAt, priority = 0 } = body;
     const count = (act: (task: Task) => boolean) => ({ changed: tasks.filter(act).length });
     const due = runAt === undefined ? model.now : timeOf(runAt);
     if (action === "retry")
       return rerunMany(model, tasks.filter(state ? isFinished : isRetriable), "changed", shown);
-    if (action === "delete") return { changed: purge(model, tasks) };
+    if (action === "delete")
+      return { changed: purge(model, state && !ids ? stillSelected(tasks) : tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
@@ -212,17 +223,7 @@ export const admin: Feature = (model) => {
       "POST /queues/:queue/purge"({ params, body }: Call<Selection>) {
         const before = currentStates();
         const selected = select(params.queue, body);
-        // The cancel of a purged parent may move its child in a later shard out of the selected states.
-        const escapes = (task: Task) => {
-          const [parent] = parentOf(model, task) ?? [];
-          if (!body.states || !isUnfinished(task) || !parent) return false;
-          const { state = task.state } = model.shown(task) ?? {};
-          return parent.shard < task.shard && selected.includes(parent) && state !== task.state;
-        };
-        const purged = purge(
-          model,
-          body.ids ? selected : selected.filter((task) => !escapes(task)),
-        );
+        const purged = purge(model, body.states && !body.ids ? stillSelected(selected) : selected);
         return { purged: purged + purge(model, selectLater(params.queue, body, before)) };
       },
       "POST /queues/:queue/retry"({ params, body, response }: Call<Selection & Period, Counts>) {

@@ -175,7 +175,8 @@ export const steps: Feature = (model) => ({
       for (const [i, { op, taskId, name }] of model.shards > 1 ? body.items.entries() : []) {
         const [own, shown] = [stepsOf(model.task(taskId)), response.results?.[i]?.step];
         const step = op === "invoke" && shown?.state === "canceled" && own.named(name);
-        if (!step) continue;
+        const expected = results[i]?.["step"] as { state?: string } | undefined;
+        if (!step || expected?.state === "canceled") continue;
         model.update();
         results[i] = { ...results[i], step: own.describe(step, shown) };
       }
