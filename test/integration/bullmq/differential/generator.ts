@@ -4,7 +4,7 @@
  */
 import type { JobSchedulerTemplateOptions, JobsOptions, RepeatOptions } from "bullmq";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
-import { withoutOverwriting, withoutRevival } from "./known-differences.ts";
+import { withoutLateDebounce, withoutOverwriting, withoutRevival } from "./known-differences.ts";
 import {
   hourMs,
   type JobArguments,
@@ -145,7 +145,7 @@ export class Generator {
     };
     const data = this.chance(0.05) ? undefined : this.value();
     const name = this.looseText(this.pick("mail", "résumé", ""));
-    return withoutOverwriting({ label: `j${++this.jobs}`, name, data, opts });
+    return withoutLateDebounce(withoutOverwriting({ label: `j${++this.jobs}`, name, data, opts }));
   }
 
   templateOptions(): JobSchedulerTemplateOptions {

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { setTimeout } from "node:timers/promises";
 import type { DeduplicationOptions, Job } from "bullmq";
-import type { JobArguments, Subject } from "./subject.ts";
+import { hourMs, type JobArguments, type Subject } from "./subject.ts";
 
 /** `promoteJobs` treats each job as `promote` does. Redis ignores priorities, and keeps `delay`. */
 export async function promoteJobs({ queue, isRedis }: Subject, count: number): Promise<void> {
@@ -90,6 +90,14 @@ export async function mayUpsertScheduler({ queue }: Subject, id: string, isPatte
 export function withoutRevival(options: DeduplicationOptions): DeduplicationOptions {
   const { ttl, extend, keepLastIfActive } = options;
   return ttl && extend && keepLastIfActive ? { ...options, extend: false } : options;
+}
+
+/** A debounced job is added once its predecessor has run. Redis drops it while an earlier `ttl` lasts. */
+export function withoutLateDebounce(job: JobArguments): JobArguments {
+  const { deduplication, delay = 0 } = job.opts;
+  if (!deduplication?.replace || !deduplication.ttl || deduplication.ttl > delay) return job;
+  const longer = { ...deduplication, ttl: Number(delay) + hourMs };
+  return { ...job, opts: { ...job.opts, deduplication: longer } };
 }
 
 /** In Redis, a job that was put aside overwrites one that has taken its id, so its id is unique. */
