@@ -82,7 +82,8 @@ function lockOperation<const Args extends readonly unknown[]>(
     const result = await run(job, subject, token, ...(args as unknown as Args));
     if (!Array.isArray(result)) return result;
     const [json, nextId, limitedMs] = result as [JobJson | null, string, number];
-    const next = json ? Job.fromJSON(subject.worker, json, nextId) : undefined;
+    // The next job belongs to the worker that has fetched it, which need not be the newest.
+    const next = json ? Job.fromJSON(Reflect.get(job, "queue"), json, nextId) : undefined;
     // Without a next job, BullMQ treats an empty list and no list alike.
     if (next === undefined && !(limitedMs > 0)) return undefined;
     return { next: subject.hold(next, token), limitedMs };
