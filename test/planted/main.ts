@@ -4,6 +4,7 @@
  * then seeds from 1 upwards. The exit code is 1 if a bug escapes or its replacement is stale.
  *
  *   --only B13,B15      only these bugs
+ *   --part 0/8          only every eighth bug, starting with the first
  *   --first-seed 4711   ignore the recorded seeds and search from this one
  *   --record            write the seeds that detected the bugs to seeds.json
  *   --check             only verify that the replacements still fit the code
@@ -30,6 +31,7 @@ const searchTimeoutMs = 1_800_000;
 const { values } = parseArgs({
   options: {
     only: { type: "string" },
+    part: { type: "string", default: "0/1" },
     "first-seed": { type: "string" },
     record: { type: "boolean", default: false },
     check: { type: "boolean", default: false },
@@ -150,7 +152,8 @@ function record(id: string, seed: number): void {
 }
 
 const only = values.only?.split(",");
-const chosen = planted.filter(({ id }) => only?.includes(id) ?? true);
+const [part, parts = 1] = values.part.split("/").map(Number);
+const chosen = planted.filter(({ id }, i) => i % parts === part && (only?.includes(id) ?? true));
 const staleBugs = findStaleBugs(chosen);
 for (const [id, error] of staleBugs) console.log(`failed: ${id} is stale: ${error}`);
 const pending = values.check ? [] : chosen.filter(({ id }) => !staleBugs.has(id));
