@@ -683,6 +683,27 @@ class AsyncStepTest(StepCase):
         asyncio.run(main())
         self.assertEqual(errors, [])
 
+    def test_a_task_waits_for_a_loop_that_a_branch_begins_after_the_handler_has_returned(self):
+        effects, branches = [], []
+
+        async def handler(payload, context):
+            async def body(state, current):
+                await current.step.run("work", lambda: effects.append(state))
+                return current.done(None) if state == 2 else state + 1
+
+            async def branch():
+                await context.step.run("slow", lambda: asyncio.sleep(0.2))
+                await context.step.loop("rounds", 0, body)
+
+            branches.append(asyncio.create_task(branch()))
+            await context.step.run("quick", lambda: None)
+
+        def script():
+            self.enqueue().result(DEADLINE)
+            self.assertEqual(effects, [0, 1, 2])
+
+        self.run_with(handler, script)
+
     def test_a_failure_lets_the_other_branches_compensate(self):
         effects = []
 

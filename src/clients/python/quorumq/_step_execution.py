@@ -177,6 +177,7 @@ class StepExecution:
         # Nothing proceeds while the steps are stale. A load never overlaps a change.
         self._is_stale = True
         self._changes = 0
+        self._entering_loops = 0
         self._loading = asyncio.Lock()
         self._loaded_at = self._delivered_at = link.started_at
         # Whether the handler has received a child's outcome since it last called a step.
@@ -266,7 +267,11 @@ class StepExecution:
     async def enter_loop(self, name: str) -> Json | None:
         """Registers a loop, and returns its stored step."""
         self._reserve(name)
-        await self.opened()
+        self._entering_loops += 1
+        try:
+            await self.opened()
+        finally:
+            self._entering_loops -= 1
         step = self.log.steps.get(name)
         self.rounds[name] = (step or {}).get("rounds", 0)
         return step
@@ -435,6 +440,8 @@ class StepExecution:
         return not self._holds_for(quiet if self._are_idle() else _WORK_SECONDS)
 
     def _has_open_calls(self) -> bool:
+        if self._entering_loops > 0:
+            return True
         return any(call.is_busy or self._is_wanted(call) for call in self._calls)
 
     def _has_late_steps(self) -> bool:
