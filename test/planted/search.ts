@@ -4,6 +4,7 @@
  * can be attributed to it.
  */
 import { play, type WorldName } from "../sim/play.ts";
+import { staleCodeError } from "./planted.ts";
 
 const [world, ...seeds] = process.argv.slice(2);
 // Only the message of a failure is reported, and expected errors are cheaper without a stack.
@@ -28,7 +29,8 @@ async function run(seed: number): Promise<string | null> {
 for (const seed of seeds) {
   console.log(`seed ${seed}`);
   const failure = await run(Number(seed));
-  if (failure === null) continue;
+  // A crash does not count as a detection, but a checker may come first with another seed.
+  if (failure === null || staleCodeError(failure) !== null) continue;
   console.log(failure);
   process.exit(1);
 }

@@ -46,6 +46,7 @@ const bugs: readonly Planted[] = [
     file: "src/server/router/claims/turns.ts",
     find: "return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);",
     put: "return nowMs - sinceMs > yieldMsMax ? share : Math.max(1, share);",
+    test: "test/unit/server/router/turns.test.ts",
   },
   {
     id: "X9",
