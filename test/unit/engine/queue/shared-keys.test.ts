@@ -50,6 +50,31 @@ test("a late allocation does not restore permits that a shard has returned", () 
   deepEqual(shares.localPermits(key, total), noPermits);
 });
 
+test("the permits that the home shard uses beyond its target go to no other shard", () => {
+  const shares = new KeyAllocations({ shard: 0, shards: 3 });
+  const total = { tasks: 3, permits: Number.POSITIVE_INFINITY };
+  const own = { used: { tasks: 2, permits: 0 }, waiting: 0, need: 1 };
+  const targets = () =>
+    [...(shares.ledgers.get("k")?.entries.values() ?? [])].map(({ target }) => target.tasks);
+  function ask(shard: number, waiting: number, version: number): void {
+    const demands = [{ shard, waiting, need: 1 }];
+    const reports = [1, 2].map((i) => ({
+      shard: i,
+      version: version - 1,
+      target: { tasks: targets()[i] ?? 0, permits: 0 },
+      used: noPermits,
+      waiting: i === shard ? waiting : 0,
+      need: 1,
+    }));
+    shares.allocate({ key: "k", reports, demands, spareTo: 0 }, own, version, total);
+  }
+  ask(1, 1, 1);
+  deepEqual(targets(), [2, 1, 0]);
+  // The second shard may still use its permit, and the home shard still uses two.
+  ask(2, 2, 2);
+  deepEqual(targets(), [1, 0, 0]);
+});
+
 /** Sets up two shards, with waiting tasks in the second whose key's home is the first. */
 async function beginRemote(
   perKey: LimitRule,
