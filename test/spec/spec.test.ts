@@ -409,3 +409,25 @@ test("a limit gives its rate permits to the shard that has a permit of its concu
     { kind: "wait", ms: 400 },
   ]);
 });
+
+test("a queue whose costly task waits for one limit leaves the permits of its other limit", async () => {
+  const costly = (payload: string) => ({ queue: "a", payload, cost: 60 });
+  const served = (payload: string) => [
+    request("POST /tasks", {}, { queue: "b", payload }),
+    request(claimRoute, {}, { queues: ["b"], waitSeconds: 20, leaseSeconds: 1 }),
+    { kind: "wait", ms: 2600 } as const,
+  ];
+  await check(4, [
+    request("PUT /limits/:name", { name: "m" }, { concurrency: 2 }),
+    request("PUT /limits/:name", { name: "n" }, { rate: 100, periodSeconds: 600 }),
+    request("PUT /queues/:queue", { queue: "a" }, { limits: ["m", "n"] }),
+    request("PUT /queues/:queue", { queue: "b" }, { limits: ["m"], maxAttempts: 1 }),
+    request("POST /tasks", {}, costly("first")),
+    request("POST /tasks", {}, costly("second")),
+    request(claimRoute, {}, { queues: ["a"], waitSeconds: 5, leaseSeconds: 600 }),
+    { kind: "wait", ms: 2600 },
+    request(claimRoute, {}, { queues: ["a"], waitSeconds: 30, leaseSeconds: 600 }),
+    { kind: "wait", ms: 1100 },
+    ...["b1", "b2", "b3", "b4", "b5", "b6"].flatMap(served),
+  ]);
+});

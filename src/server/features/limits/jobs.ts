@@ -41,7 +41,7 @@ import { limitersOf } from "./state.ts";
 type ShardAllocations = ReadonlyMap<string, AllocationView> | null;
 
 type Views = readonly (AllocationView | null)[];
-type IsFull = (tenant: string, limit: string) => boolean;
+type IsFull = (tenant: string, limit: string, cost: number) => boolean;
 type HoldsKey = (tenant: string, limit: string, key: string) => boolean;
 
 export interface AllocatorDeps extends JobDeps {
@@ -217,7 +217,7 @@ export class Allocator {
       const queues = view.queues.map((queue) => ({
         ...queue,
         ...this.deps.demandOf(tenant, queue.name),
-        ...(queue.limits.some((name) => isFull(tenant, name)) && { ready: 0 }),
+        ...(queue.limits.some((name) => isFull(tenant, name, queue.cost)) && { ready: 0 }),
       }));
       return { used, target, need, queues };
     });
@@ -241,11 +241,12 @@ export class Allocator {
   }
 }
 
-/** Returns whether all shards together leave no permit of a limit free. */
+/** Returns whether all shards together leave too few permits of a limit for a task of that cost. */
 function isFullIn(all: readonly ShardAllocations[]): IsFull {
-  return (tenant, name) => {
+  return (tenant, name, cost) => {
     const views = all.flatMap((seen) => seen?.get(limitKey(tenant, name)) ?? []);
-    return lacksPermits(views[0]?.settings ?? {}, views, 1);
+    const need = Math.max(1, ...views.map((one) => Math.min(one.need, cost)));
+    return lacksPermits(views[0]?.settings ?? {}, views, need);
   };
 }
 
