@@ -7,7 +7,7 @@
 import { type Delivery, Difference, type Model } from "./model.ts";
 import { type Task, toMs } from "./task.ts";
 
-/** When a claim that wanted a ready task last ended empty. */
+/** When a claim that wanted a task which could start last ended empty. */
 const missedAt = new WeakMap<Task, number>();
 
 /** limits.md: an empty claim draws a limit's permits to its shard. Returns when one last did so for another queue. */
@@ -92,7 +92,9 @@ export class Claim {
       // A delay that has begun may run its course, even if its reason is gone.
       const allowed = Math.max(delay, model.startDelay(task, this.isWaiting));
       this.overdue.set(task, { since, delay: allowed });
-      if (!model.isDue(Math.max(since, lastRivalClaim(model, task)) + allowed)) continue;
+      // Rivals can prolong the wait once, but not for ever.
+      const rivalMs = Math.min(lastRivalClaim(model, task), since + allowed);
+      if (!model.isDue(Math.max(since, rivalMs) + allowed)) continue;
       const detail = `a worker asks for ${task.name}, which could start since ${since} ms`;
       throw new Difference("liveness", detail);
     }
@@ -105,7 +107,8 @@ export class Claim {
       throw new Difference("wait", `a claim should wait until ${this.end} ms, not ${model.now} ms`);
     }
     for (const task of model.tasks)
-      if (task.state === "ready" && this.wants(task)) missedAt.set(task, model.now);
+      if (task.state === "ready" && this.wants(task) && !model.hold(task)?.isCertain)
+        missedAt.set(task, model.now);
     // A task that becomes ready at the very end of a wait may come too late.
     if (model.step === this.step) this.checkWaiting();
   }

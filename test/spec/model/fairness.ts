@@ -24,6 +24,16 @@ export const fairness: Feature = (model) => {
     );
   }
 
+  function isNextOfKey(task: Task): boolean {
+    const isAhead = (other: Task) =>
+      other.state === "ready" &&
+      other.queue === task.queue &&
+      other.fields.fairnessKey === task.fields.fairnessKey &&
+      other.priority === task.priority &&
+      (other.isResumed === task.isResumed ? other.step < task.step : other.isResumed);
+    return task.state === "ready" && !model.tasks.some(isAhead);
+  }
+
   return {
     startDelay(task, isWaiting) {
       const hasRival = model.tasks.some((other) => other.state === "ready" && compete(task, other));
@@ -43,7 +53,7 @@ export const fairness: Feature = (model) => {
         model.rules.some((rules) => rules.hasRate?.(one));
       const isForeseen = ({ queue }: Task) =>
         !model.tasks.some(
-          (one) => one.queue === queue && one.state === "ready" && isUnderestimated(one),
+          (one) => one.queue === queue && isNextOfKey(one) && isUnderestimated(one),
         );
       const isRival = (other: Task) =>
         compete(task, other) && !mayFollow(other) && isForeseen(other);
