@@ -68,6 +68,17 @@ describe("a finished task", () => {
     const elsewhere = await run(["queue", "retry", "other", "--id", canceled]);
     assert.match(elsewhere.stdout, /is in queue mixed$/);
   });
+
+  test("that a bulk retry rejects makes it exit with 5, even if others run again", async () => {
+    const enqueue = (...flags: string[]) => run(["enqueue", "partly", "1", ...flags]);
+    await enqueue();
+    await enqueue("--unique-key", "k");
+    await run(["work", "partly", "-n", "2", "--exec", "exit 100"]);
+    await enqueue("--unique-key", "k");
+    const { code, stdout } = await run(["queue", "retry", "partly"]);
+    assert.match(stdout, /^1 retried: 1 rejected/);
+    assert.equal(code, 5);
+  });
 });
 
 describe("payloads and results", () => {
