@@ -21,6 +21,14 @@ export interface TaskGroup {
 /** Returns whether a task must stay as it is. */
 export type Veto = (block: TaskBlock, offset: number) => boolean;
 
+/** The rules that the retry of a single task may lift. */
+export interface RetryOverrides {
+  /** Whether to disregard `dependentOf`. */
+  readonly isForced?: boolean;
+  /** Whether the stored work of a completed task may take effect a second time. */
+  readonly repeats?: boolean;
+}
+
 /** `S` is `State`, which cannot be imported here because it holds the guards. */
 export interface RetryGuard<S> {
   /** Whether its verdict on a task depends on which others are retried. Such guards are asked last. */
@@ -30,9 +38,8 @@ export interface RetryGuard<S> {
   /**
    * Evaluates the tasks of a command together, because rerunning one may allow another to run.
    * @param groups - without the tasks that earlier guards have rejected
-   * @param isForced - whether to disregard `dependentOf`
    */
-  veto(state: S, groups: readonly TaskGroup[], isForced?: boolean): Veto;
+  veto(state: S, groups: readonly TaskGroup[], overrides?: RetryOverrides): Veto;
   /**
    * Like `veto`, but reads the store and changes nothing, so that the leader need not find quota for
    * tasks that will be rejected. If it is absent, all tasks need quota.

@@ -10,7 +10,7 @@ import { assert } from "../../common/base/assert.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import { holdsTasks } from "../../common/base/task/queue-settings.ts";
 import type { Attachments } from "./attachments.ts";
-import type { TaskGroup } from "./guard.ts";
+import type { RetryOverrides, TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
 import type { Prefetch } from "./prefetch.ts";
 import { effectiveRule, secondsToMs } from "./rules.ts";
@@ -781,19 +781,18 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
  * Reruns finished tasks, except those that a guard refuses. The tasks of a group become ready
  * together, unless a guard defers them. The tasks of an ordered key take their positions in the
  * order of their creation. No task may be given twice.
- * @param isForced - see `RetryGuard.veto`
  * @returns for each group, the number of its tasks that were rejected
  */
 export function retryTasks(
   state: State,
   groups: readonly TaskGroup[],
   options: MoveOptions | null = null,
-  isForced = false,
+  overrides?: RetryOverrides,
 ): number[] {
   const { guards } = state;
   let allowed = groups;
   for (const guard of guards) {
-    const veto = guard.veto(state, allowed, isForced);
+    const veto = guard.veto(state, allowed, overrides);
     allowed = allowed.map(({ block, offsets }) => {
       return { block, offsets: offsets.filter((offset) => !veto(block, offset)) };
     });

@@ -11,7 +11,7 @@ import {
   type State,
   type Task,
 } from "./task.ts";
-import { parentOf } from "./task-steps.ts";
+import { parentOf, wouldRepeat } from "./task-steps.ts";
 
 /** Selects tasks by name, or else by state. */
 interface Selection {
@@ -106,7 +106,11 @@ function rerunMany(
   shown: Counts,
 ) {
   const doubtful = tasks.filter((task) => mayComeLate(model, tasks, task)).length;
-  const count = rerun(model, tasks);
+  // steps.md: only the retry of a single task can repeat the steps of a completed one.
+  const count = rerun(
+    model,
+    tasks.filter((task) => !wouldRepeat(task)),
+  );
   return {
     [name]: countNear(count, shown[name], doubtful),
     rejected: countNear(tasks.length - count, shown.rejected, doubtful) || undefined,

@@ -33,6 +33,7 @@ import {
   type SignalFields,
   stepsOf,
   type TaskStep,
+  wouldRepeat,
 } from "./task-steps.ts";
 
 /** A read may not show yet that a time has passed, unless the task has changed since. */
@@ -131,8 +132,7 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
 
 function retry(model: Model, task: Task, body: Retry): Expected {
   const { fromStep, discardSignals, force, repeat } = body;
-  if (task.state === "completed" && stepsOf(task).steps.length > 0 && !repeat)
-    return { code: "precondition_failed" };
+  if (wouldRepeat(task) && !repeat) return { code: "precondition_failed" };
   if (fromStep === undefined) return retryFinished(model, task, force);
   const own = stepsOf(task);
   const first = own.named(fromStep);

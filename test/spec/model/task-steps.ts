@@ -229,3 +229,6 @@ export function parentOf(model: Model, child: Task): [Task, TaskStep] | undefine
   }
   return undefined;
 }
+
+export const wouldRepeat = (task: Task): boolean =>
+  task.state === "completed" && stepsOf(task).steps.length > 0;

@@ -250,7 +250,7 @@ export const retryBody = strictObject({
 
 const rejected = Optional(
   apiField.count(
-    "Number of selected tasks that their unique key, ordered key or workflow did not allow to run again",
+    "Number of selected tasks that their steps, unique key, ordered key or workflow did not allow to run again",
   ),
 );
 

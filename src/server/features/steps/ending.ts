@@ -21,6 +21,7 @@ import {
   reasonUnit,
   stepFlags,
   stepFlagsOf,
+  stepNumberOf,
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
@@ -36,7 +37,7 @@ import {
   stateOf,
 } from "./entry.ts";
 import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
-import { isEndingEntry, type TaskSteps } from "./state.ts";
+import { isEndingEntry, TaskSteps } from "./state.ts";
 import { hasCompensated, sendToChild } from "./watchers.ts";
 
 const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
@@ -137,11 +138,25 @@ function endCleanup(steps: TaskSteps): null {
 const isUnretriable = (block: TaskBlock, offset: number) =>
   (stepFlagsOf(block, offset) & unretriableFlags) !== 0;
 
-/** Refuses the retry of a task that could only replay its failure. It needs `force` or a retry from a step. */
+/** Returns whether a retry would run the steps of a completed task a second time. */
+export function wouldRepeat(state: State, block: TaskBlock, offset: number): boolean {
+  return (
+    block.get(col.STATE, offset) === taskState.completed &&
+    stepNumberOf(block, offset) > 0 &&
+    new TaskSteps(state, block, offset).some(isStepAt)
+  );
+}
+
+/**
+ * Refuses the retry of a task that could only replay its failure, which needs `force` or a retry from
+ * a step, and of one that would repeat its steps.
+ */
 export const stepsGuard: RetryGuard<State> = {
   prefetch: () => null,
-  veto: (state) => (block, offset) =>
-    isUnretriable(block, offset) || hasCompensated(state, { block, offset }),
+  veto: (state, _, overrides) => (block, offset) =>
+    isUnretriable(block, offset) ||
+    hasCompensated(state, { block, offset }) ||
+    (!overrides?.repeats && wouldRepeat(state, block, offset)),
   predict: () => isUnretriable,
   defers: () => false,
 };

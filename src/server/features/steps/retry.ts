@@ -32,6 +32,7 @@ import {
   taskHasActed,
   taskHasCompleted,
 } from "./compensation.ts";
+import { wouldRepeat } from "./ending.ts";
 import {
   anyEntry,
   entryFlags,
@@ -83,13 +84,7 @@ function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boo
 export function retryOneTask(state: State, task: TaskPlace, options: RetryOptions) {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
-  const isUnintended = current === taskState.completed && !options.repeats;
-  if (
-    isUnintended &&
-    stepNumberOf(block, offset) > 0 &&
-    new TaskSteps(state, block, offset).some(isStepAt)
-  )
-    return taskHasCompleted;
+  if (!options.repeats && wouldRepeat(state, block, offset)) return taskHasCompleted;
   if (options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
     const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;
@@ -98,7 +93,7 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   const { isForced } = options;
   if (isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
     return retryKeepingSteps(state, task, isForced) ?? reopenAll(state, task);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, isForced);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, options);
   return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset), isForced);
 }
 
@@ -107,7 +102,7 @@ function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): Qu
   const { block, offset } = task;
   const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
   setStepColumns(state, block, offset, 0, 0);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, isForced);
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, { isForced });
   setStepColumns(state, block, offset, flags, number);
   if (refused !== 0) return rejectionOf(state, task, 0, isForced);
   notifyParents(state, task, "retried");

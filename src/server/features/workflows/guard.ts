@@ -25,8 +25,8 @@ export const workflowGuard: RetryGuard<State> = {
     const rows = ids.flatMap((id) => missingWorkflowRows(state, id));
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
   },
-  veto: (state, groups, isForced) =>
-    vetoOf(state, groups, (id) => loadWorkflow(state, id), isForced),
+  veto: (state, groups, overrides) =>
+    vetoOf(state, groups, (id) => loadWorkflow(state, id), overrides?.isForced),
   predict(state, store, groups) {
     const blocks: Blocks = {
       block: (key) => store.block(key),

@@ -557,7 +557,11 @@ describe("a task that runs again", () => {
     assert.equal(await node.states(id), "ok:completed s:completed open:waiting bad:failed");
     await node.finish(lease);
     await node.check();
-    await node.must("POST /queues/:queue/retry", "q", { states: ["completed"] });
+    const bulk = await node.must("POST /queues/:queue/retry", "q", { states: ["completed"] });
+    assertHas(bulk, { retried: 0, rejected: 1 });
+    const change = { action: "retry", queue: "q", state: "completed" };
+    assertHas(await node.must("POST /tasks/change", "", change), { changed: 0, rejected: 1 });
+    await node.must("POST /tasks/:id/retry", id, { repeat: true });
     assert.deepEqual(await node.must("GET /tasks/:id/steps", id), { steps: [], signals: [] });
     await node.check();
   });
