@@ -65,11 +65,20 @@ export class RateWindow {
     if (rule.rate === rate && rule.periodSeconds === periodSeconds && rule.burst === burst) return;
     this.uses = this.uses.filter((use) => rule.rate !== undefined && this.latestEnd(use) > now);
     const isSpread = this.isSpread || (rule.burst ?? Number.POSITIVE_INFINITY) < (rule.rate ?? 0);
+    const debts = new Map<Use, number>();
     for (const use of this.uses) {
       if (use.at + this.windowMs <= now || isSpread) use.min = 0;
+      const laterMs = this.latestEnd(use) - now - this.windowMs;
+      if (use.max > this.permits && laterMs > 0)
+        debts.set(use, (laterMs / this.windowMs) * this.permits);
       use.slackMs = this.latestEnd(use) - use.at - this.windowMs;
     }
     this.rule = rule;
+    // What was charged to later periods is paid off at the new rate.
+    for (const [use, debt] of debts) {
+      const payingMs = Math.ceil((debt / this.permits) * this.windowMs);
+      use.slackMs = Math.max(use.slackMs, now - use.at + payingMs);
+    }
   }
 
   use(lease: Lease, cost: number): void {
