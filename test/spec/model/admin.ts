@@ -54,7 +54,16 @@ function purge(model: Model, tasks: readonly Task[]): number {
     const [parent] = parentOf(model, task) ?? [];
     return parent && !tasks.includes(parent) && parentOf(model, parent);
   });
-  for (const task of new Set([...distant, ...tasks])) model.move(task, "purge", "deleted");
+  // A workflow reacts to the purge of its tasks before their siblings hear of children that were purged later.
+  const last = tasks.filter(
+    (task, i) =>
+      parentOf(model, task)?.[0].origin === "workflow" &&
+      tasks.slice(0, i).some((one) => one.origin === "workflow" && one.shard === task.shard),
+  );
+  for (const task of new Set([...distant, ...tasks]))
+    if (!last.includes(task)) model.move(task, "purge", "deleted");
+  if (last.length > 0) model.update();
+  for (const task of last) if (task.state !== "deleted") model.move(task, "purge", "deleted");
   return tasks.length;
 }
 
@@ -197,7 +206,11 @@ export const admin: Feature = (model) => {
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
     const wereEnding = model.tasks.filter(isEnding);
     // A child's report reaches its parent only after the request has canceled that too.
-    for (const task of model.tasks.filter((one) => tasks.includes(one)))
+    const selected = model.tasks.filter((one) => tasks.includes(one));
+    // ordering.md: but the tasks that wait for their turn are canceled before the others of their shard.
+    const isHeldChild = (task: Task) =>
+      task.cause === "hold" && parentOf(model, task)?.[0].shard === task.shard;
+    for (const task of new Set([...selected.filter(isHeldChild), ...selected]))
       cancelForClient(task, body.force);
     // A selection by state may find a child before or after its parent's cancel has moved it.
     if (model.shards > 1 && !ids) {
