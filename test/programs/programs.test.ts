@@ -135,3 +135,17 @@ test("a difference is reduced to the nodes that cause it", async () => {
   equal(difference.rule, "a task hangs");
   equal(JSON.stringify(trial.programs), JSON.stringify([{ body: endless }]));
 });
+
+test("a race keeps its winner if the worker that could not store it continues the task", async () => {
+  const child: Node = { kind: "child", id: 3, program: { body: { kind: "sleep", id: 4, ms: 50 } } };
+  const late: Node = { kind: "sleep", id: 5, ms: 15_000, cleanup: true };
+  const nodes: Node[] = [
+    { kind: "run", id: 2 },
+    { kind: "try", body: child, finally: late },
+  ];
+  const race: Node = { kind: "race", id: 1, nodes };
+  const body: Node = { kind: "seq", nodes: [race, { kind: "sleep", id: 6, ms: 45_000 }] };
+  const programs = [{ body, hook: { kind: "run", id: 7 } as const }];
+  const faults = [{ kind: "partition", at: 7 }] as const;
+  await assertAgrees(await runTrial({ ...calm, seed: 139232590, workers: 2, faults, programs }));
+});

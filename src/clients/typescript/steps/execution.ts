@@ -518,9 +518,13 @@ export class StepExecution implements StepListener {
       return this.send("fail", failureOfRejected(link.taskId, op, fields, error.message));
     if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
     this.blocked++;
-    await this.until(() => this.link !== link || this.revocation !== null);
-    this.blocked--;
-    return this.send(op, fields);
+    const resent = this.until(() => this.link !== link || this.revocation !== null).then(() => {
+      this.blocked--;
+      return this.send(op, fields);
+    });
+    // Another execution may store this step meanwhile, and then others, whose outcomes must follow it.
+    this.deferSuspension(resent, true);
+    return resent;
   }
 
   /** Resolves when the execution has a lease, which it asks for if the task is suspended. */
