@@ -518,13 +518,9 @@ export class StepExecution implements StepListener {
       return this.send("fail", failureOfRejected(link.taskId, op, fields, error.message));
     if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
     this.blocked++;
-    const resent = this.until(() => this.link !== link || this.revocation !== null).then(() => {
-      this.blocked--;
-      return this.send(op, fields);
-    });
-    // Another execution may store this step meanwhile, and then others, whose outcomes must follow it.
-    this.deferSuspension(resent, true);
-    return resent;
+    await this.until(() => this.link !== link || this.revocation !== null);
+    this.blocked--;
+    return this.send(op, fields);
   }
 
   /** Resolves when the execution has a lease, which it asks for if the task is suspended. */
@@ -941,7 +937,13 @@ export class StepExecution implements StepListener {
       if ((first && call.order >= first.order) || !this.isDeliverable(call)) continue;
       if (!dropped.some((prefix) => call.spec.name.startsWith(prefix))) first = call;
     }
-    return first;
+    // Another execution may have stored a step whose request this one is still sending.
+    const { order = 0 } = first ?? {};
+    const precedes = ({ isBusy, spec }: Call) => {
+      const step = isBusy ? this.log.get(spec.name) : undefined;
+      return step !== undefined && hasFinished(step) && (step.order ?? order) < order;
+    };
+    return this.some(precedes) ? undefined : first;
   }
 
   /** Consumes a wait's signal, or discards it if it is invalid. Another wait may have been first. */
@@ -1057,7 +1059,8 @@ export class StepExecution implements StepListener {
     if (this.some(isNew)) this.resume();
     const next = this.isFollowing && this.validating === 0 ? this.nextOutcome() : undefined;
     const step = next?.step;
-    if (next && step && !step.omitted && !isUntaken(step)) this.deliver(next);
+    if (!next || !step || step.omitted || isUntaken(step)) return;
+    if (!this.waitsForCallBefore(next.order)) this.deliver(next);
   }
 
   /** The handler has continued after its suspension. The next execution waits longer for it. */
