@@ -15,6 +15,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(5164));
   // A step that began after the handler's return got no second attempt.
   await assertAgrees(await runSeed(829060262));
+  // A handler whose first step the server had never heard of continued after its task's hook had begun.
+  await assertAgrees(await runSeed(620409826));
 });
 
 const calm: Trial = {

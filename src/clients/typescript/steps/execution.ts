@@ -229,7 +229,8 @@ export class StepExecution implements StepListener {
   /** The members of the item `open`. */
   get openFields(): string {
     const failureHook = this.hooks?.onFailure && true;
-    return fieldsOf({ failureHook, hasSteps: this.isFirstStepUnreported || undefined });
+    const hasSteps = this.isFirstStepUnreported && this.parked === null;
+    return fieldsOf({ failureHook, hasSteps: hasSteps || undefined });
   }
 
   /** Resolves when the steps have been loaded. */
@@ -582,6 +583,8 @@ export class StepExecution implements StepListener {
   private matches({ generation, steps = [] }: StepResponse): boolean {
     if (this.isDisposed || this.phase === "probing" || generation !== this.log.generation)
       return false;
+    // The server does not know of the handler's steps, so a cleanup may have skipped it.
+    if (this.isFirstStepUnreported) return false;
     const stored = new Map(steps.map((step) => [step.name, step]));
     return [...this.rounds].every(([name, round]) => (stored.get(name)?.rounds ?? 0) === round);
   }
