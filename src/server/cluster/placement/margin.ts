@@ -138,7 +138,8 @@ function shardMargin(
   // The leader promotes only members that are up, and stays a voter until it has a successor.
   const upNext = [...up, ...without(assignment.voters, voters)];
   const withLeader = [...new Set([...assignment.voters, leader.node.storeId])];
-  const next = assignment.isMoving ? [assignment.voters, withLeader] : [];
+  // The table is read after the survey, so it may also show a move that has finished meanwhile.
+  const next = assignment.isMoving ? [assignment.voters, withLeader] : [assignment.voters];
   const needed = [
     ...quorums.flatMap((quorum) => neededOf(quorum, up)),
     ...next.flatMap((quorum) => neededOf(quorum, upNext)),

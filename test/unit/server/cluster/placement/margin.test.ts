@@ -112,6 +112,11 @@ test("a node must not stop if a move is about to depend on it", () => {
   assert.deepEqual(verdictOf(moving, surveyOf("123", ["1"])), [0, "3"]);
 });
 
+test("a node must not stop if a move that has finished during the survey depends on it", () => {
+  const [, mayStop] = verdictOf(tableOf("-----", "all", "1245"), surveyOf("1235", ["12345"]));
+  assert.equal(mayStop, "34");
+});
+
 const measure = (table: PlacementTable, survey: readonly SurveyedNode[]) => {
   return { table, survey, margins: marginsOf(table, survey) };
 };
