@@ -123,7 +123,7 @@ class TaskCheck {
       lastAttemptMs: (name) => lastAttempt(name)?.ms,
       isKept: (name) =>
         !!this.restart?.steps.includes(name) && !this.restart.provisional.includes(name),
-      childOf: ({ path }) => history.tasks.find(({ job }) => job.path === path),
+      childOf: ({ path }) => this.childAsSeen(path),
     });
     const world: World = {
       attempt: (name, input) => {
@@ -169,6 +169,19 @@ class TaskCheck {
     return this.history.tasks.filter(
       ({ job }) => job.path.startsWith(prefix) && !job.path.includes(">", prefix.length),
     );
+  }
+
+  /** The retry of a child leaves its parent failed if another child has compensated for a failure. */
+  private childAsSeen(path: string): FinalTask | undefined {
+    const { history, retry, restart, children } = this;
+    const child = history.tasks.find(({ job }) => job.path === path);
+    if (!retry?.isAccepted || restart || child?.state !== "completed") return child;
+    const hasFailed = (event: TaskEvent) =>
+      event.kind === "saw" && path.endsWith(`>${event.name}`) && isFailure(event);
+    const mayHaveCompensated = ({ state }: FinalTask) => state !== "completed";
+    const failure = this.events.find(hasFailed) as Saw | undefined;
+    if (!failure || !children.some(mayHaveCompensated)) return child;
+    return { ...child, state: failure.outcome.endsWith("canceled") ? "canceled" : "failed" };
   }
 
   /** Runs the reference, whose calls end in the order in which the durable run first saw them. */
