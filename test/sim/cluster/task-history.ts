@@ -26,7 +26,7 @@ type Settled = "done" | "lease_lost" | "nothing" | "unknown";
 
 const initialTask: Task = { phase: "none", token: 0, attempts: 0 };
 /** Maximum length of a history that is searched. */
-const operationsMax = 200;
+const operationsMax = 1_000;
 /** Maximum fraction of tasks whose history is too long to search. */
 const unknownMax = 0.01;
 
