@@ -14,6 +14,7 @@ import { epochMs, hasOnlyOneClockAhead } from "./scenario.ts";
 const toleranceMs = 3_000;
 /** The longest interval of the workload's schedule, in ms. */
 const everyMsMax = 120_000;
+const shortJumpMs = 180_000 + toleranceMs;
 const sampleUs = 50_000;
 
 export class ClockChecker {
@@ -80,10 +81,13 @@ function lastScheduledMs({ state }: LiveShard): number {
   return Math.max(0, ...[...schedulesOf(state).all()].map(({ lastMs }) => lastMs));
 }
 
-/** Returns whether a schedule waits for a later time although its next times have not run yet. */
+/**
+ * Returns whether a schedule waits for a later time although its next times have not run yet.
+ * clocks.md: after a jump of up to three minutes, it does not run before its creation.
+ */
 function isSilenced({ state }: LiveShard, wallMs: number): boolean {
   return [...schedulesOf(state).all()].some((schedule) => {
     const firstRunMs = schedule.covered[0]?.afterMs ?? Number.POSITIVE_INFINITY;
-    return schedule.lastMs > wallMs + toleranceMs && firstRunMs > wallMs + everyMsMax;
+    return schedule.lastMs > wallMs + shortJumpMs && firstRunMs > wallMs + everyMsMax;
   });
 }
