@@ -425,6 +425,8 @@ export class SimNode {
 
   /** Corrupts a shard's store. @returns false if there was nothing to corrupt */
   damage(shard: number, what: "log" | "table"): boolean {
+    // A node that has only just started may not have created the store yet.
+    if (!this.disk.find(`${root}/shard-${shard}/current`)) return false;
     const store = this.disk.store(this.storePath(shard));
     // Flush the log, so that there is a table to corrupt.
     if (what === "table") store.flush();
