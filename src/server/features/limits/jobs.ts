@@ -23,7 +23,7 @@ import { planKeyAllocations } from "./allocation/key-allocator.ts";
 import type { KeyClaims } from "./allocation/key-planner.ts";
 import type { KeyView } from "./allocation/key-queries.ts";
 import { noPermits } from "./allocation/key-state.ts";
-import { planAllocations, type ShardLoad } from "./allocation/planner.ts";
+import { planAllocations, type QueueBacklog, type ShardLoad } from "./allocation/planner.ts";
 import {
   equalPermits,
   Ledger,
@@ -213,11 +213,13 @@ export class Allocator {
     return views.map((view, shard) => {
       const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
       if (!view) return { used: reserved, target, need: 1, queues: [], isMissing: true };
-      const { tenant, used, need } = view;
+      const { tenant, used, need, settings } = view;
+      // A rate saves up even while another does. If each waited for the other, neither would begin.
+      const costOf = ({ cost }: QueueBacklog) => (settings.rate === undefined ? cost : 1);
       const queues = view.queues.map((queue) => ({
         ...queue,
         ...this.deps.demandOf(tenant, queue.name),
-        ...(queue.limits.some((name) => isFull(tenant, name, queue.cost)) && { ready: 0 }),
+        ...(queue.limits.some((name) => isFull(tenant, name, costOf(queue))) && { ready: 0 }),
       }));
       return { used, target, need, queues };
     });
