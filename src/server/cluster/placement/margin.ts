@@ -136,7 +136,7 @@ function shardMargin(
   const voters = [...new Set(leader.quorums.flat())];
 
   // The leader promotes only members that are up, and stays a voter until it has a successor.
-  const upNext = [...up, ...without(assignment.voters, voters)];
+  const upNext = [...up, ...without(assignment.voters, [...voters, ...stopped])];
   const withLeader = [...new Set([...assignment.voters, leader.node.storeId])];
   // The table is read after the survey, so it may also show a move that has finished meanwhile.
   const next = assignment.isMoving ? [assignment.voters, withLeader] : [assignment.voters];

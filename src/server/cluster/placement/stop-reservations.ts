@@ -95,8 +95,12 @@ export function reasonsAgainstStop(
   if (table.shards.some(({ isMoving }) => isMoving))
     return ["only one node may stop while shards move", ...texts];
   const names = [...others.map((one) => one.nodeId), nodeId];
-  const stopped = names.flatMap((name) => storeIdsOf(table, name));
-  const lost = shardsWhere(marginsOf(table, survey, stopped), ({ nodes }) => nodes < 0);
+  const stopped = others.flatMap((one) => storeIdsOf(table, one.nodeId));
+  const own = storeIdsOf(table, nodeId);
+  const lost = shardsWhere(
+    marginsOf(table, survey, stopped),
+    ({ nodes, needed }) => nodes < 0 || needed.some((id) => own.includes(id)),
+  );
   if (lost.length === 0) return [];
   return [`${shardsText(lost)} would have no majority without ${names.join(", ")}`, ...texts];
 }

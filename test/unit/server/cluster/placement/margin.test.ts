@@ -138,6 +138,9 @@ test("reserved nodes count as stopped, and only one is reserved while shards mov
   assert.equal(free(one, surveyOf("12346", ["12345"])), "156");
   const { shards } = tableOf("------", 5, "12345", { isMoving: true });
   assert.equal(free({ ...one, shards }, survey), "1");
+  // A move from n3 to n4 has finished during the survey.
+  const former = surveyOf("1234", ["123"]);
+  assert.equal(free(reserve(tableOf("----", 3, "124"), former, "n4"), former), "34");
 });
 
 test("a reservation ends with its time or a restart, but not when a silent node responds again", () => {
