@@ -50,9 +50,11 @@ test("a refused retry fails and leads to its reason, and canceled tasks are coun
   await worker.stop();
   assert.match(await run("queue retry undone", 5), /^0 retried: 1 rejected.* task retry <id>/u);
   const [{ fingerprint }] = (await json("task errors --queue undone")).groups;
+  const { stderr } = await runInProcess("task errors --queue undone", { env: reaching(server) });
+  assert.match(stderr, /has compensated: .* --from-step/u);
   await run(`queue retry undone --error-fingerprint ${fingerprint}`, 5);
   assert.doesNotMatch(await run(`task get ${id}`), /to retry it/u);
-  assert.match(await run(`task retry ${id}`, 5), /compensation/u);
+  assert.match(await run(`task retry ${id}`, 5), /compensation.* "ship" .*--from-step/u);
   await run(`task cancel ${(await run("enqueue undone 2")).trim()}`);
   assertHas(await json("queue get undone"), { failed: 1, canceled: 1 });
   assert.match(await run("status"), /1 failed, 1 canceled/u);

@@ -25,16 +25,20 @@ import { sendToChild } from "./watchers.ts";
 /** The error of a step's start time, which is derived from the duration that its worker has measured. */
 const roundingMs = 2;
 
-export const taskHasActed = new QueueError(
-  "precondition_failed",
-  "the task or one of its children has already acted on the failure, for example by a compensation: " +
-    "retry with fromStep at its first step to start over; force continues, and keeps the results of steps that were undone",
-);
+const forceWarning = "force continues work that was undone, and can ship a refunded order";
+
+export function taskHasActed(first: StepEntry | null): QueueError {
+  return new QueueError(
+    "precondition_failed",
+    "the task or one of its children has already acted on the failure, for example by a compensation: " +
+      `to start over, retry from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ${forceWarning}`,
+  );
+}
 
 export const parentHasActed = new QueueError(
   "precondition_failed",
   "the task's parent has already acted on the failure, for example by a compensation: " +
-    "retry the parent with fromStep at its first step to start over; force continues, even if the work was undone",
+    `to start over, retry the parent from its first step (fromStep, --from-step); ${forceWarning}`,
 );
 
 export const taskHasCompleted = new QueueError(

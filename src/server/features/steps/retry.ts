@@ -46,7 +46,7 @@ import {
 import { noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
-import { hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
+import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
 
 export interface RetryOptions {
   /** The first step to drop; "" = none. */
@@ -64,7 +64,8 @@ export interface RetryOptions {
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
   if (flags & stepFlags.isAbandoned) return parentHasActed;
-  if (flags !== 0 && hasCompensated(state, task)) return taskHasActed;
+  if (flags !== 0 && hasCompensated(state, task))
+    return taskHasActed(directoryOf(state, task).find(isStepAt));
   const heldBy = holderIdOf(state, task);
   if (heldBy !== null) {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
