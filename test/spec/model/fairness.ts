@@ -46,8 +46,10 @@ export const fairness: Feature = (model) => {
       // Only delays that end together are certain to make their tasks ready in one command.
       const isNew = ({ step }: Task) => step === model.step;
       const isJustDue = ({ cause, since }: Task) => cause === "delayEnd" && since === model.now;
+      // Likewise, a failed task's permit is free before its dead letter is created.
       const mayFollow = (other: Task) =>
-        [task, other].every(isNew) && ![task, other].every(isJustDue);
+        ([task, other].every(isNew) && ![task, other].every(isJustDue)) ||
+        (isNew(other) && other.origin === "deadLetter" && other.cause === "create");
       const isUnderestimated = (one: Task) =>
         costOf(one) > (lastCosts.get(one.queue) ?? 1) &&
         model.rules.some((rules) => rules.hasRate?.(one));
