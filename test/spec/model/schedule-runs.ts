@@ -150,9 +150,9 @@ export class Schedule {
     while (this.due.length > 0 && !this.isPaused && this.count < maxRuns) {
       if (!this.isHeld) this.skipMissed();
       const [at] = this.due;
-      if (at === undefined || !this.isTurnOf(at, overlap)) break;
       // While runs are made up for, a worker may receive the task of one before the next cancels it.
       if (overlap === "cancel" && this.unfinished().some((task) => this.isDelivered(task))) break;
+      if (at === undefined || !this.isTurnOf(at, overlap)) break;
       const isAdmitted = this.admit(overlap);
       this.isHeld = overlap === "cancel" && this.unfinished().length > 0;
       this.freeSince = null;
