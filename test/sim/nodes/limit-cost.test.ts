@@ -1,4 +1,4 @@
-/** A costly task needs the permits of two limits, which other queues use in all shards. */
+/** A costly task waits for permits of limits that other queues use too. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeCluster } from "./node-cluster.ts";
@@ -34,3 +34,47 @@ test("two rates both save up for a costly task", () =>
     await Promise.all(cheap);
     assert.equal(status, 200);
   }));
+
+for (const [shards, rated] of [
+  [1, "m"],
+  [1, "n"],
+  [4, "m"],
+] as const) {
+  const name = `shards ${shards}, rate in ${rated}`;
+  test(`a task that waits for its key's rate does not lend its priority to its queue: ${name}`, () =>
+    NodeCluster.run(
+      { nodes: 1, settings: { ...settings, "storage.numShards": shards } },
+      async (cluster) => {
+        const node = cluster.live;
+        await node.call("PUT /v1/limits/m", { concurrency: 1 });
+        await node.call("PUT /v1/limits/n", { concurrency: 100 });
+        for (const queue of "bc")
+          await node.call(`PUT /v1/queues/${queue}`, { limits: ["m", "n"] });
+        await node.call(`PUT /v1/limits/${rated}/keys/x`, { rate: 4, periodSeconds: 600 });
+        const started: unknown[] = [];
+        const work = async (queue: string, waitSeconds = 10) => {
+          for (;;) {
+            const claim = { queues: [queue], waitSeconds };
+            const { status, body } = await node.send("POST /v1/tasks/claim", claim);
+            if (status !== 200) return;
+            started.push(body["payload"]);
+            await cluster.sleep(400);
+            const result = { leaseToken: body["leaseToken"], state: "completed" };
+            await node.call(`POST /v1/tasks/${body["id"]}/result`, result);
+          }
+        };
+        const costly = { queue: "b", payload: 9, priority: 9, cost: 3, fairnessKey: "x" };
+        await node.call("POST /v1/tasks", costly);
+        await work("b", 2);
+
+        await node.call("POST /v1/tasks", costly);
+        for (let i = 0; i < 8; i++) {
+          await node.call("POST /v1/tasks", { queue: "b", payload: 0 });
+          await node.call("POST /v1/tasks", { queue: "c", payload: 5, priority: 5 });
+        }
+        await Promise.all([..."bbcc"].map((queue) => work(queue)));
+        // The first claim finds out what the task costs, and takes another.
+        assert.match(started.join(""), /^90?5{8}0+$/u);
+      },
+    ));
+}

@@ -15,6 +15,8 @@ export const fairness: Feature = (model) => {
   const passed = new Map<string, Map<string, number>>();
   /** By queue: the cost of the task that has started last, which is expected of the next. */
   const lastCosts = new Map<string, number>();
+  /** The tasks that have cost more than was expected, so that another task has used their turn. */
+  const misjudged = new Set<Task>();
 
   /** Returns whether the tasks are in different queues with a common limit. */
   function compete(a: Task, b: Task): boolean {
@@ -57,8 +59,15 @@ export const fairness: Feature = (model) => {
         !model.tasks.some(
           (one) => one.queue === queue && isNextOfKey(one) && isUnderestimated(one),
         );
+      // The same estimate may win a turn for a task that cannot start, but only once.
+      const [winner] = model.tasks
+        .filter((one) => one.queue === task.queue && one.priority > task.priority)
+        .filter((one) => isNextOfKey(one) && isUnderestimated(one) && !misjudged.has(one))
+        .sort((a, b) => b.priority - a.priority);
+      if (winner) misjudged.add(winner);
+      const isOutranked = ({ priority }: Task) => priority <= (winner?.priority ?? -1);
       const isRival = (other: Task) =>
-        compete(task, other) && !mayFollow(other) && isForeseen(other);
+        compete(task, other) && !mayFollow(other) && isForeseen(other) && !isOutranked(other);
       const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
       passed.delete(task.queue);
       lastCosts.set(task.queue, costOf(task));

@@ -98,13 +98,20 @@ function shouldStopSaving(pool: PermitPool, demandOf: DemandOf): boolean {
         }))
       : pool.keyQueues.filter(({ ready, weight }) => ready > 0 && weight > 0);
   const owner = contenders.find(({ limiter }) => limiter.queue.id === task?.queueId)?.limiter;
-  if (!task || !owner || isBlockedElsewhere(owner, task.priority, task.key, pool)) return true;
+  if (!task || !owner) return true;
+  const rivals = contenders.filter(
+    ({ limiter, priority }) =>
+      !limiter.queue.paused && !isBlockedElsewhere(limiter, priority, pool.key ?? "", pool),
+  );
+  // A key that stops saving looks ready, and its queue's other tasks would win turns with its priority.
+  if (isBlockedElsewhere(owner, task.priority, task.key, pool))
+    return pool.key === null || rivals.length > 0;
   const isAbandoned = demandOf(limit.tenant, owner.queue.name).idleMs > activeMs;
-  return contenders.some(({ limiter, priority }) => {
-    if (priority <= (isAbandoned ? -1 : task.priority) || limiter.queue.paused) return false;
-    if (isBlockedElsewhere(limiter, priority, pool.key ?? "", pool)) return false;
-    return demandOf(limit.tenant, limiter.queue.name).waiting > 0;
-  });
+  return rivals.some(
+    ({ limiter, priority }) =>
+      priority > (isAbandoned ? -1 : task.priority) &&
+      demandOf(limit.tenant, limiter.queue.name).waiting > 0,
+  );
 }
 
 /**
