@@ -68,6 +68,9 @@ for (const [shards, rated] of [
         await work("b", 2);
 
         await node.call("POST /v1/tasks", costly);
+        // Nobody claims this one.
+        await node.call("PUT /v1/queues/d", { limits: ["n"] });
+        await node.call("POST /v1/tasks", { queue: "d", payload: 1, fairnessKey: "x" });
         for (let i = 0; i < 8; i++) {
           await node.call("POST /v1/tasks", { queue: "b", payload: 0 });
           await node.call("POST /v1/tasks", { queue: "c", payload: 5, priority: 5 });
@@ -78,3 +81,26 @@ for (const [shards, rated] of [
       },
     ));
 }
+
+test("a queue whose maxLeased is reached leaves a key's permits to other shards", () =>
+  NodeCluster.run({ nodes: 1, settings }, async (cluster) => {
+    const node = cluster.live;
+    await node.call("PUT /v1/limits/n", { keyRate: 4, keyPeriodSeconds: 5 });
+    await node.call("PUT /v1/queues/b", { limits: ["n"], maxLeased: 1, singleShard: true });
+    await node.call("PUT /v1/queues/c", { limits: ["n"], singleShard: true });
+    const claim = async (queue: string, waitSeconds: number) => {
+      const body = { queues: [queue], waitSeconds, leaseSeconds: 600 };
+      return (await node.send("POST /v1/tasks/claim", body)).status;
+    };
+    const task = { payload: 0, fairnessKey: "x" };
+    for (const cost of [1, 4])
+      await node.call("POST /v1/tasks", { ...task, queue: "b", priority: 9, cost });
+    assert.equal(await claim("b", 3), 200);
+
+    const blocked = claim("b", 30);
+    for (let i = 0; i < 8; i++) {
+      await node.call("POST /v1/tasks", { ...task, queue: "c" });
+      assert.equal(await claim("c", 7), 200);
+    }
+    assert.equal(await blocked, 204);
+  }));

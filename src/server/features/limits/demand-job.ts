@@ -103,10 +103,11 @@ function shouldStopSaving(pool: PermitPool, demandOf: DemandOf): boolean {
     ({ limiter, priority }) =>
       !limiter.queue.paused && !isBlockedElsewhere(limiter, priority, pool.key ?? "", pool),
   );
+  const isIdle = ({ queue }: Limiter) => demandOf(limit.tenant, queue.name).idleMs > activeMs;
   // A key that stops saving looks ready, and its queue's other tasks would win turns with its priority.
   if (isBlockedElsewhere(owner, task.priority, task.key, pool))
-    return pool.key === null || rivals.length > 0;
-  const isAbandoned = demandOf(limit.tenant, owner.queue.name).idleMs > activeMs;
+    return pool.key === null || rivals.some(({ limiter }) => !isIdle(limiter));
+  const isAbandoned = isIdle(owner);
   return rivals.some(
     ({ limiter, priority }) =>
       priority > (isAbandoned ? -1 : task.priority) &&

@@ -17,6 +17,8 @@ export interface KeyBacklog {
   readonly need: number;
   /** The wall time at which one of them last started, or else the first arrived, in ms. */
   readonly sinceMs: number;
+  /** Whether the queue's own `maxLeased` holds them back. */
+  readonly isFull?: boolean;
 }
 
 /** The claims of a queue. */
@@ -53,9 +55,9 @@ export function compareTurns(aMs: number, bMs: number, turnMs: number): number {
 }
 
 /** Ranks tasks by whether they are claimed at all, can start, and have claims waiting; then by priority. */
-function rankOf(priority: number, { idleMs, isHeld, waiting }: KeyClaims): number {
+function rankOf({ priority, isFull }: KeyBacklog, { idleMs, isHeld, waiting }: KeyClaims): number {
   if (!Number.isFinite(idleMs) && waiting === 0) return 0;
-  return (isHeld ? 0 : 100) + (waiting > 0 ? 2 + priority : 1);
+  return (isHeld || isFull ? 0 : 100) + (waiting > 0 ? 2 + priority : 1);
 }
 
 /**
@@ -70,7 +72,7 @@ export function planTurns(
   const all = backlogs.flatMap((own, shard) =>
     own.map((backlog) => {
       const claims = claimsOf(backlog.queue);
-      return { ...backlog, shard, wanted: claims.waiting, rank: rankOf(backlog.priority, claims) };
+      return { ...backlog, shard, wanted: claims.waiting, rank: rankOf(backlog, claims) };
     }),
   );
   all.sort((a, b) => b.rank - a.rank || compareTurns(a.sinceMs, b.sinceMs, turnMs));

@@ -102,6 +102,7 @@ function backlogsOf({ wall }: State, pool: PermitPool): KeyBacklog[] {
     const need = Math.max(keyQueue.need, pool.need);
     // The queue times of two shards may differ.
     const sinceMs = keyQueue.sinceMs + wall.offsetMs;
-    return [{ queue: limiter.queue.name, priority, ready, need, sinceMs }];
+    const isFull = limiter.pools.some((one) => one.limit.isOfQueue && one.leased >= one.tasks);
+    return [{ queue: limiter.queue.name, priority, ready, need, sinceMs, isFull }];
   });
 }
