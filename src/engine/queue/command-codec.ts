@@ -69,7 +69,12 @@ export class EntryWriter {
   }
 }
 
-const claimFlags = { usesDefaultLease: 1, leavesSuspects: 2, hasFreeSlots: 4 } as const;
+const claimFlags = {
+  usesDefaultLease: 1,
+  leavesSuspects: 2,
+  hasFreeSlots: 4,
+  skipsKeys: 8,
+} as const;
 
 /** Writes the command's body, and returns its number in the log. */
 function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command): number {
@@ -88,9 +93,14 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.u8(
         (command.usesDefaultLease ? claimFlags.usesDefaultLease : 0) |
           (command.leavesSuspects ? claimFlags.leavesSuspects : 0) |
-          (command.freeSlots === undefined ? 0 : claimFlags.hasFreeSlots),
+          (command.freeSlots === undefined ? 0 : claimFlags.hasFreeSlots) |
+          (command.skippedKeys?.length ? claimFlags.skipsKeys : 0),
       );
       if (command.freeSlots !== undefined) out.u16(command.freeSlots);
+      if (command.skippedKeys?.length) {
+        out.varint(command.skippedKeys.length);
+        for (const key of command.skippedKeys) out.latin1(key);
+      }
       return directKinds.claim;
     case "settle":
       encodeSettle(out, command);
@@ -250,6 +260,9 @@ function decodeClaim(input: ByteReader): Command {
     usesDefaultLease: (flags & claimFlags.usesDefaultLease) !== 0,
     ...((flags & claimFlags.hasFreeSlots) !== 0 && { freeSlots: input.u16() }),
     ...((flags & claimFlags.leavesSuspects) !== 0 && { leavesSuspects: true }),
+    ...((flags & claimFlags.skipsKeys) !== 0 && {
+      skippedKeys: Array.from({ length: input.varint() }, () => input.latin1()),
+    }),
   };
 }
 

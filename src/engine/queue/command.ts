@@ -86,6 +86,8 @@ export interface ClaimCommand {
   readonly freeSlots?: number | undefined;
   /** Whether the claim ends at a suspect without taking it. */
   readonly leavesSuspects?: boolean | undefined;
+  /** Keys of the first named queue whose permits are due to other queues. They keep their places. */
+  readonly skippedKeys?: readonly string[] | undefined;
 }
 
 /** The operations of a settle item. Append-only: they are logged and stored. */

@@ -68,7 +68,11 @@ export const fairness: Feature = (model) => {
       const isOutranked = ({ priority }: Task) => priority <= (winner?.priority ?? -1);
       const isRival = (other: Task) =>
         compete(task, other) && !mayFollow(other) && isForeseen(other) && !isOutranked(other);
-      const rivals = model.shards === 1 ? leftWaiting.filter(isRival) : [];
+      const isBehind = (other: Task) =>
+        other.priority === task.priority &&
+        model.rules.some((rules) => rules.isKeyDueElsewhere?.(other));
+      const rivals =
+        model.shards === 1 ? leftWaiting.filter((one) => isRival(one) && !isBehind(one)) : [];
       passed.delete(task.queue);
       lastCosts.set(task.queue, costOf(task));
       for (const queue of model.queues.keys()) {

@@ -59,6 +59,7 @@ export const keys: Feature = (model) => {
         const otherKey = other.fields.fairnessKey;
         if (other.queue !== task.queue || other.priority !== task.priority) continue;
         if (otherKey === key || tasks.some((one) => lineOf(one) === lineOf(other))) continue;
+        if (model.rules.some((rules) => rules.isKeyDueElsewhere?.(other))) continue;
         const count = (before?.get(otherKey) ?? 0) + 1;
         streak.set(otherKey, count);
         if (count <= 2 * weightOf(task)) continue;

@@ -22,6 +22,8 @@ class Limit {
   /** The step in which a rate was last added. The shards have none of its permits yet. */
   rateAddedIn = -1;
   readonly overrides = new Map<string, Overrides>();
+  /** By key: where and when its last task has started. */
+  readonly lastStarts = new Map<string | undefined, { queue: string; step: number }>();
   private readonly model: Model;
   private readonly name: string;
   /** By key; `undefined` for the overall rate. */
@@ -53,6 +55,23 @@ class Limit {
     this.windows.set(key, window);
     window.setRule(this.ruleOf(key));
     return window;
+  }
+
+  /** The queues share a key's permits by priority, and then in round robin. */
+  isKeyDueElsewhere(task: Task): boolean {
+    const { fairnessKey: key } = task.fields;
+    const { concurrency, rate } = this.ruleOf(key);
+    if (key === undefined || (concurrency ?? rate) === undefined) return false;
+    const last = this.lastStarts.get(key);
+    const hasPassed = ({ queue }: Task) => last?.queue === queue && last.step > task.step;
+    return this.model.tasks.some(
+      (other) =>
+        other.state === "ready" &&
+        other.queue !== task.queue &&
+        other.fields.fairnessKey === key &&
+        this.covers(other) &&
+        (other.priority > task.priority || (other.priority === task.priority && !hasPassed(other))),
+    );
   }
 
   windowsOf({ fields: { fairnessKey: key } }: Task): RateWindow[] {
@@ -122,7 +141,10 @@ export const limits: Feature = (model) => {
     },
 
     moved(task, _from, cause) {
-      if (cause !== "claim" || task.isResumed) return;
+      if (cause !== "claim") return;
+      for (const { lastStarts } of limitsOf(task))
+        lastStarts.set(task.fields.fairnessKey, { queue: task.queue, step: model.step });
+      if (task.isResumed) return;
       const windows = limitsOf(task).flatMap((limit) => limit.windowsOf(task));
       for (const window of windows) window.use(latest(task), costOf(task));
     },
@@ -144,6 +166,8 @@ export const limits: Feature = (model) => {
 
     hasRate: (task) =>
       limitsOf(task).some((limit) => limit.windowsOf(task).some(({ hasRate }) => hasRate)),
+
+    isKeyDueElsewhere: (task) => limitsOf(task).some((limit) => limit.isKeyDueElsewhere(task)),
 
     startDelay: (task) => (model.shards > 1 && limitsOf(task).length > 0 ? allocationMs : 0),
   };

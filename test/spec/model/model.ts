@@ -112,6 +112,8 @@ interface Rules {
   startDelay?(task: Task, isWaiting: boolean): number;
   /** Returns whether the task's cost is charged to a rate. */
   hasRate?(task: Task): boolean;
+  /** Returns whether the next permit of the task's key may be due to another queue. */
+  isKeyDueElsewhere?(task: Task): boolean;
   /** Checks that a task may be delivered as it was, before its state changes. @throws Difference */
   checkDelivery?(task: Task, delivery: Delivery, choice: Choice): void;
   /** Returns a GET route whose response the feature needs in `Model.watched`, in every step. */

@@ -56,8 +56,10 @@ export interface QueueLimiter {
    * Returns how many tasks may start without taking permits that are due to other queues under the
    * same limits; Infinity if none of them competes. Not replicated, so `apply` must not call it.
    * @param wantedOf - returns the number of tasks that claims want from another queue
+   * @param skippedKeys - receives the next keys whose permits are due to other queues, which the claim
+   *   must skip. If it is absent, the queue waits for them.
    */
-  share(wantedOf: (queue: Queue) => number): number;
+  share(wantedOf: (queue: Queue) => number, skippedKeys?: string[]): number;
   /** Returns the list ids in the keys of its ready rows, for at most the next 100 task keys. */
   listIds(priority: number): readonly number[];
   /** Returns the name of the limit that blocks ready tasks of this priority and key; "" = none. */

@@ -176,7 +176,7 @@ class RoundRobinWalker implements QueueWalker {
   take(plan: ClaimPlan, count: number): boolean {
     let left = count;
     while (left > 0) {
-      this.current ??= this.next();
+      this.current ??= this.next(plan);
       const visit = this.current;
       if (visit === null) {
         const { limiter, priority } = this;
@@ -208,7 +208,7 @@ class RoundRobinWalker implements QueueWalker {
   /** Prefetches for the next keys too, because planning restarts after each load. */
   private readAhead(plan: ClaimPlan): void {
     for (let i = Math.min(readAheadKeys, plan.left); i > 0; i--) {
-      const visit = this.next();
+      const visit = this.next(plan);
       if (visit === null || visit.hasHadTurn) return;
       visit.walker.prefetchFirst(plan);
     }
@@ -223,12 +223,15 @@ class RoundRobinWalker implements QueueWalker {
     );
   }
 
-  private next(): Visit | null {
+  private next(plan: ClaimPlan): Visit | null {
     const { done, value: keyQueue } = this.keyQueues.next();
     // The parked keys have their turn before the next round.
     if (done && this.hasParkedKeys) return null;
     if (done) return this.nextRound[this.nextRoundAt++] ?? null;
     const { claim, limiter } = this;
+    const { queues, skippedKeys } = plan.command;
+    if (skippedKeys?.includes(keyQueue.key) && queues?.[0] === limiter.queue.name)
+      return this.next(plan);
     const { host } = claim;
     const list =
       keyQueue.key === ""

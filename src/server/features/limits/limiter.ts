@@ -484,7 +484,11 @@ export class KeyQueue {
 }
 
 /** Implements `Limiter.share` (sharing.ts). */
-type ShareOf = (limiter: Limiter, wantedOf: (queue: Queue) => number) => number;
+type ShareOf = (
+  limiter: Limiter,
+  wantedOf: (queue: Queue) => number,
+  skippedKeys?: string[],
+) => number;
 
 /** The maximum number of key queues examined to find a queue's oldest ready task. */
 const keyQueuesExaminedMax = 100;
@@ -626,8 +630,8 @@ export class Limiter implements QueueLimiter {
     return this.limits.reduce((last, { lastToken }) => Math.max(last, lastToken), 0);
   }
 
-  share(wantedOf: (queue: Queue) => number): number {
-    return this.shareOf(this, wantedOf);
+  share(wantedOf: (queue: Queue) => number, skippedKeys?: string[]): number {
+    return this.shareOf(this, wantedOf, skippedKeys);
   }
 
   heldBy(priority: number, key: string): string {

@@ -29,30 +29,32 @@ function keyContender({ limiter, priority, available, lastToken }: KeyQueue): Co
   return { limiter, priority, open: limiter.isBlocked ? 0 : available, lastToken };
 }
 
+type WantedOf = (queue: Queue) => number;
+
 /** See `QueueLimiter.share`. */
-export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): number {
+export function shareOf(limiter: Limiter, wantedOf: WantedOf, skippedKeys?: string[]): number {
   let share = Number.POSITIVE_INFINITY;
   if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
   const own = queueContender(limiter);
+  const hasHigherRivals = isOutranked(own, wantedOf);
+  const skipped = hasHigherRivals ? [] : keysDueToOthers(own, wantedOf);
+  if (skipped === null || (skipped.length > 0 && !skippedKeys)) return 0;
+  if (skipped.length > 0) share = skipped.reduce((open, key) => open - key.available, own.open);
+  // A rival that has left all its keys to others would not use its turn.
+  const wantedOfAll: WantedOf = (queue) => (queue === limiter.queue ? 1 : wantedOf(queue));
+  const canStart = (rival: Contender) => keysDueToOthers(rival, wantedOfAll) !== null;
   for (const pool of limiter.pools) {
-    const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf);
+    const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf, canStart);
     share = Math.min(share, shareOfPool(pool, own, rivals));
   }
-  const shareOfKey = (keyQueue: KeyQueue) =>
-    keyQueue.pools.reduce((least, pool) => {
-      const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
-      return Math.min(least, shareOfPool(pool, keyContender(keyQueue), rivals));
-    }, Number.POSITIVE_INFINITY);
+  skippedKeys?.push(...skipped.map(({ key }) => key));
+  if (!hasHigherRivals) return share;
   const keys = limiter.roundRobins[own.priority];
-  if (!isOutranked(own, wantedOf)) {
-    const [next] = keys?.values() ?? [];
-    return next && shareOfKey(next) === 0 ? 0 : share;
-  }
   // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
   share = Math.min(share, own.open);
   let before = 0;
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
-    const ofKey = shareOfKey(keyQueue);
+    const ofKey = shareOfKey(own, keyQueue, wantedOf);
     if (ofKey < keyQueue.available) share = Math.min(share, before + ofKey);
     if (++before >= share) return share;
   }
@@ -60,8 +62,25 @@ export function shareOf(limiter: Limiter, wantedOf: (queue: Queue) => number): n
   return before < count ? Math.min(share, Math.max(1, before)) : share;
 }
 
+function shareOfKey(own: Contender, keyQueue: KeyQueue, wantedOf: WantedOf): number {
+  return keyQueue.pools.reduce((least, pool) => {
+    const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
+    return Math.min(least, shareOfPool(pool, keyContender(keyQueue), rivals));
+  }, Number.POSITIVE_INFINITY);
+}
+
+/** Returns the next keys of a queue whose permits are due to other queues; null if no other key follows. */
+function keysDueToOthers(own: Contender, wantedOf: WantedOf): KeyQueue[] | null {
+  const due: KeyQueue[] = [];
+  for (const keyQueue of own.limiter.firstKeyQueues(own.priority)) {
+    if (shareOfKey(own, keyQueue, wantedOf) > 0) return due;
+    due.push(keyQueue);
+  }
+  return due.length === 0 ? due : null;
+}
+
 /** Returns whether a queue with a higher priority than some of the own tasks may want the permits of a key. */
-function isOutranked(own: Contender, wantedOf: (queue: Queue) => number): boolean {
+function isOutranked(own: Contender, wantedOf: WantedOf): boolean {
   const { open, keyQueues, limits } = own.limiter;
   const lowest = open.findIndex((count) => count > 0);
   for (const { settings, limiters } of keyQueues.size > 0 ? limits : []) {
@@ -77,14 +96,15 @@ function* rivalsOf<T>(
   own: Contender,
   all: Iterable<T>,
   contenderOf: (item: T) => Contender,
-  wantedOf: (queue: Queue) => number,
+  wantedOf: WantedOf,
+  canStart: (rival: Contender) => boolean = () => true,
 ): Iterable<Contender> {
   for (const item of all) {
     const rival = contenderOf(item);
     const { queue } = rival.limiter;
     if (rival.limiter === own.limiter || rival.open === 0 || queue.paused) continue;
     const open = Math.min(rival.open, wantedOf(queue));
-    if (open > 0) yield { ...rival, open };
+    if (open > 0 && canStart(rival)) yield { ...rival, open };
   }
 }
 

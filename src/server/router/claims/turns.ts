@@ -43,15 +43,21 @@ export class Turns {
    * Returns how many tasks claims may take from a queue now; Infinity if no other queue competes.
    * With 0, the queue is woken again later.
    * @param own - the queues that the claim names, among which the claim command chooses; null = all
+   * @param skippedKeys - see `QueueLimiter.share`
    */
-  share(source: WorkSource, queue: WorkQueue, own: readonly string[] | null): number {
+  share(
+    source: WorkSource,
+    queue: WorkQueue,
+    own: readonly string[] | null,
+    skippedKeys?: string[],
+  ): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
     let rivalToken = 0;
     const share = queue.limiter.share((other) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
       if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
       return wanted;
-    });
+    }, skippedKeys);
     if (share === Number.POSITIVE_INFINITY) return share;
     const nowMs = this.deps.nowMs();
     const known = this.yielding.get(queue);

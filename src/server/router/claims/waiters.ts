@@ -260,14 +260,17 @@ export class Waiters implements WaiterOwner {
       return this.findAny(source, request, tenant.claimable, evenIfReserved);
     let best: Candidate | null = null;
     for (const name of request.queues) {
-      const queue = tenant.queues.get(name);
+      const queue: WorkQueue | undefined = tenant.queues.get(name);
       if (!queue || !(evenIfReserved ? isClaimable(queue) : this.available(queue) > 0)) continue;
       if (lacksSlot(request, queue)) continue;
       const priority = headPriority(queue);
       if (best && priority <= best.priority) continue;
       // A claim that cannot wait does not yield, because it would miss permits that are free.
-      const share = evenIfReserved ? request.count : this.shareOf(source, queue, request.queues);
-      if (share > 0) best = { source, queue, priority, share };
+      const skippedKeys = queue.limiter ? [] : undefined;
+      const share = evenIfReserved
+        ? request.count
+        : this.shareOf(source, queue, request.queues, skippedKeys);
+      if (share > 0) best = { source, queue, priority, share, skippedKeys };
     }
     return best;
   }
@@ -306,8 +309,13 @@ export class Waiters implements WaiterOwner {
   }
 
   /** Returns how many more tasks claims may take without depriving other queues of their turn. */
-  private shareOf(source: WorkSource, queue: WorkQueue, own: readonly string[] | null): number {
-    return this.turns.share(source, queue, own) - (this.reserved.get(queue) ?? 0);
+  private shareOf(
+    source: WorkSource,
+    queue: WorkQueue,
+    own: readonly string[] | null,
+    skippedKeys?: string[],
+  ): number {
+    return this.turns.share(source, queue, own, skippedKeys) - (this.reserved.get(queue) ?? 0);
   }
 
   /** Like `available`, for claims on nodes that have no replica and so cannot take turns. */
@@ -353,12 +361,14 @@ export class Waiters implements WaiterOwner {
         return;
       }
       const { request } = waiter;
-      const share = this.shareOf(source, queue, tasksWantedBy(request) > 0 ? request.queues : null);
+      const own = tasksWantedBy(request) > 0 ? request.queues : null;
+      const skippedKeys = queue.limiter ? [] : undefined;
+      const share = this.shareOf(source, queue, own, skippedKeys);
       if (share <= 0) return;
       if (queue.limiter !== null) this.demand.record(request, "waited");
       this.leaveLists(waiter);
       if (lacksSlot(waiter.request, queue)) this.finish(waiter, { kind: "empty" });
-      else this.send(waiter, { source, queue, share });
+      else this.send(waiter, { source, queue, share, skippedKeys });
     }
   }
 
@@ -430,7 +440,13 @@ export class Waiters implements WaiterOwner {
 
   private send(
     waiter: Waiter,
-    { source, queue, share, isLast = false }: Omit<Candidate, "priority"> & { isLast?: boolean },
+    {
+      source,
+      queue,
+      share,
+      skippedKeys,
+      isLast = false,
+    }: Omit<Candidate, "priority"> & { isLast?: boolean },
     nowMs = this.deps.nowMs(),
   ): void {
     const { request } = waiter;
@@ -439,7 +455,8 @@ export class Waiters implements WaiterOwner {
     waiter.source = source;
     waiter.queue = queue;
     waiter.count = Math.min(request.count, share ?? request.count);
-    const queues = this.queuesInTurn(waiter, source, queue);
+    let queues = this.queuesInTurn(waiter, source, queue);
+    if (queues && skippedKeys?.length) queues = [...new Set([queue.name, ...queues])];
     this.reserved.set(queue, (this.reserved.get(queue) ?? 0) + waiter.count);
     const command: ClaimCommand = {
       kind: "claim",
@@ -452,8 +469,11 @@ export class Waiters implements WaiterOwner {
       usesDefaultLease: request.usesDefaultLease === true,
       freeSlots: request.freeSlots,
       leavesSuspects: request.leavesSuspects,
+      skippedKeys,
     };
-    const names = request.queues ? request.queues.length * constants.queueNameChars : 0;
+    const names =
+      (request.queues?.length ?? 0) * constants.queueNameChars +
+      (skippedKeys?.length ? skippedKeys.join().length : 0);
     if (!source.leads) this.forward(waiter, source, command);
     else source.submit(command, names, waiter.callback, isLast);
   }
@@ -640,6 +660,8 @@ interface Candidate {
   readonly priority: number;
   /** The maximum number of tasks to claim, if other queues compete for the permits. */
   readonly share?: number;
+  /** See `ClaimCommand.skippedKeys`. */
+  readonly skippedKeys?: readonly string[] | undefined;
 }
 
 function headPriority(queue: WorkQueue): number {

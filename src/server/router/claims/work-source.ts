@@ -20,7 +20,7 @@ export interface WorkQueue {
     readonly lastToken: number;
     readonly lastSharedToken: number;
     /** See `QueueLimiter.share` (engine/queue/state/queue.ts). */
-    share(wantedOf: (queue: WorkQueue) => number): number;
+    share(wantedOf: (queue: WorkQueue) => number, skippedKeys?: string[]): number;
   } | null;
   /** Whether its tasks must not be prefetched. For `anyQueue`, whether that holds for some. */
   readonly isLimited?: boolean;

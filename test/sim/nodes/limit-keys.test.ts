@@ -1,0 +1,51 @@
+/** Two queues compete both for a limit's concurrency and for that of their common keys. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { NodeCluster } from "./node-cluster.ts";
+
+const settings = { "storage.numShards": 1, replicas: 1 };
+
+/** Runs a task for each key of each queue, and returns their starts. */
+async function startsOf(cluster: NodeCluster, keys: Record<"b" | "c", string>) {
+  const node = cluster.live;
+  await node.call("PUT /v1/limits/m", { concurrency: 1, keyConcurrency: 1 });
+  for (const [queue, own] of Object.entries(keys)) {
+    await node.call(`PUT /v1/queues/${queue}`, { limits: ["m"] });
+    for (const fairnessKey of own)
+      await node.call("POST /v1/tasks", { queue, payload: 0, fairnessKey });
+  }
+  const starts: { queue: string; key: unknown; atMs: number }[] = [];
+  const work = async (queue: string) => {
+    for (;;) {
+      const claim = { queues: ["unused", queue], waitSeconds: 2 };
+      const { status, body } = await node.send("POST /v1/tasks/claim", claim);
+      if (status !== 200) return;
+      starts.push({
+        queue: `${body["queue"]}`,
+        key: body["fairnessKey"],
+        atMs: cluster.time.nowUs / 1000,
+      });
+      await cluster.sleep(20);
+      const result = { leaseToken: body["leaseToken"], state: "completed" };
+      await node.call(`POST /v1/tasks/${body["id"]}/result`, result);
+    }
+  };
+  await Promise.all([..."bbcc"].map(work));
+  return starts;
+}
+
+test("a queue serves its other keys while one is due to another queue", () =>
+  NodeCluster.run({ nodes: 1, settings }, async (cluster) => {
+    const starts = await startsOf(cluster, { b: "xyxyyyyyyyyy", c: "0123456789x" });
+    assert.match(starts.map(({ queue }) => queue).join(""), /^(bc){11}b$/u);
+    const ofKey = starts.filter(({ key }) => key === "x");
+    assert.equal(ofKey.map(({ queue }) => queue).join(""), "bcb");
+  }));
+
+test("a queue does not wait for one that has left its only key to it", () =>
+  NodeCluster.run({ nodes: 1, settings }, async (cluster) => {
+    const starts = await startsOf(cluster, { b: "xxx", c: "yzxyzx" });
+    const gaps = starts.slice(1).map(({ atMs }, i) => atMs - (starts[i]?.atMs ?? 0));
+    assert.equal(starts.length, 9);
+    assert.ok(Math.max(...gaps) < 100, `${gaps}`);
+  }));
