@@ -123,11 +123,14 @@ export class Workflow {
       return;
     }
     for (const member of members) this.holdOrRelease(member);
-    const isExpiring = (task: Task) => model.shown(task)?.state === "expired";
+    const isExpiring = (task: Task) =>
+      task.state === "leased"
+        ? model.isDue(task.due as number) && model.shown(task)?.state === "failed"
+        : isQueued(task) && model.shown(task)?.state === "expired";
     if (members.every(({ outcome }) => outcome !== null)) this.become(this.finalState());
     else if (model.isDue(this.since + toMs(times.deadlineSeconds ?? Number.POSITIVE_INFINITY))) {
-      // If an outage has also covered a task's start deadline, that may come first.
-      if (members.some(({ task }) => isQueued(task) && isExpiring(task))) return;
+      // If an outage has also covered a task's start deadline or its last lease, that may come first.
+      if (members.some(({ task }) => isExpiring(task))) return;
       this.end("expired");
     }
   }
