@@ -160,7 +160,10 @@ function updateSuspension(model: Model, task: Task): void {
   const own = stepsOf(task);
   const { suspension } = own;
   if (!suspension) return;
-  suspension.resumeAt = Math.min(suspension.resumeAt, own.continuesAt(suspension));
+  // Of the children that one request ends, any may be the first.
+  const hasResumed = ["ready", "leased"].includes(model.shown(task)?.state ?? "");
+  const continuesAt = own.continuesAt(suspension, hasResumed ? model.now : undefined);
+  suspension.resumeAt = Math.min(suspension.resumeAt, continuesAt);
   const ends = suspension.awaited.filter(isPending).flatMap(({ until }) => until ?? []);
   if (model.isDue(suspension.resumeAt)) model.enqueue(task, "resume");
   else if (task.state === "delayed") task.due = suspension.resumeAt;

@@ -168,11 +168,16 @@ class TaskSteps {
     return step.finishedAt ?? Number.MAX_VALUE;
   }
 
-  /** Returns when the awaited steps let a suspended task continue. */
-  continuesAt({ awaited, coalesceUntil }: Suspension): number {
+  /**
+   * Returns when the awaited steps let a suspended task continue.
+   * @param tiedAt - a time at which an awaited child counts as having failed before the others
+   */
+  continuesAt({ awaited, coalesceUntil }: Suspension, tiedAt?: number): number {
     const children = this.steps.filter(({ kind }) => kind === "child");
     const isLast = !children.some((one) => awaited.includes(one) && isPending(one));
-    const hasSeenFailure = children.some((one) => !awaited.includes(one) && one.state === "failed");
+    const hasSeenFailure = children.some(
+      (one) => !awaited.includes(one) && one.state === "failed" && one.finishedAt !== tiedAt,
+    );
     const times = awaited.map((step) => {
       if (isPending(step) && !this.signalOf(step))
         return step.until ?? (step.kind === "run" ? 0 : Number.POSITIVE_INFINITY);
