@@ -1,6 +1,5 @@
 /** The operator's actions on tasks: cancel, purge, retry, reschedule and priority. */
 import { timeOf } from "../protocol.ts";
-import { applyEffects } from "./children.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import {
   type FailureReason,
@@ -206,21 +205,14 @@ export const admin: Feature = (model) => {
     const wakes = action === "run-now" && (ids !== undefined || state === "waiting");
     if (action !== "cancel") return count((task) => reschedule(model, task, due, wakes));
     const wereEnding = model.tasks.filter(isEnding);
-    // A child's report reaches its parent only after the request has canceled that too, unless the
-    // selection has yet to search the parent's shard.
-    const isEarlyChild = (task: Task) =>
-      !ids &&
-      mayComeLate(model, tasks, task) &&
-      task.shard < (parentOf(model, task)?.[0].shard ?? 0);
-    const early = tasks.filter(isEarlyChild);
-    for (const task of early) cancelForClient(task, body.force);
-    if (early.length > 0) applyEffects(model);
-    const selected = model.tasks.filter((one) => tasks.includes(one) && !early.includes(one));
-    // ordering.md: but the tasks that wait for their turn are canceled before the others of their shard.
-    const isHeldChild = (task: Task) =>
-      task.cause === "hold" && parentOf(model, task)?.[0].shard === task.shard;
-    for (const task of new Set([...selected.filter(isHeldChild), ...selected]))
+    // A child's report usually reaches its parent only after the request has canceled that too. It may come
+    // first from another shard, or from an ordered queue, whose last tasks are canceled first.
+    for (const task of model.tasks.filter((one) => tasks.includes(one))) {
+      const [parent, step] = parentOf(model, task) ?? [];
+      const mayBeFirst = model.shards > 1 || model.settings(task.queue).ordered;
+      if (parent && step && mayBeFirst && tasks.includes(parent)) step.mayHaveFailed = true;
       cancelForClient(task, body.force);
+    }
     // A selection by state may find a child before or after its parent's cancel has moved it.
     if (model.shards > 1 && !ids) {
       for (const task of model.tasks.filter((one) => one.queue === body.queue))

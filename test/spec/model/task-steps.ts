@@ -17,6 +17,8 @@ export interface TaskStep {
   reopenedAt?: number;
   /** Whether it has failed or was canceled, and the handler has not acted on that. */
   provisional?: true | undefined;
+  /** Whether the cancel of its child may have arrived before that of its own task. */
+  mayHaveFailed?: boolean;
   pinned?: true | undefined;
   /** Whether a cleanup step has begun before the child finished, and whether the child or a round has compensated. */
   precedesCleanup?: boolean;
@@ -189,6 +191,8 @@ class TaskSteps {
 
   /** Returns the fields that a response must have for a step. */
   describe(step: TaskStep, shown?: ShownStep): object {
+    if (step.mayHaveFailed && step.state === "canceled" && shown?.state === "failed")
+      Object.assign(step, { state: "failed", cancelReason: undefined, mayHaveFailed: false });
     const { name, kind, state, until, child, childState, childFailureReason, error } = step;
     const { result, provisional, cleanup, pinned, attempts, rounds, discardedSignals } = step;
     const signal = step.taken ?? this.signalOf(step);
