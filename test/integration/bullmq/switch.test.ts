@@ -12,6 +12,7 @@ import * as six from "bullmq";
 import * as five from "bullmq5";
 import { createBackendFactory } from "../../../src/clients/bullmq/index.ts";
 import { createClient } from "../../../src/clients/typescript/index.ts";
+import { initialLeaseMs } from "../../../src/common/base/task/provisional-lease.ts";
 import { redisServer, requires } from "../../prerequisites.ts";
 import { type RunningCli, startCli } from "../cli/run.ts";
 import { Cluster } from "../cluster/cluster.ts";
@@ -378,8 +379,11 @@ test("an application moves to native workers under load, although the importer a
   isProducing = false;
   await producers;
   const ticks = app.ticks.length;
+  // A delivery that was lost with the leader is repeated when its initial lease has expired.
+  const hasAllTicks = () =>
+    app.ticks.length > Math.max(ticks, (Math.max(...app.ticks) - Math.min(...app.ticks)) / everyMs);
   await cluster
-    .until("all jobs", async () => (app.isDone && app.ticks.length > ticks) || null)
+    .until("all jobs", async () => (app.isDone && hasAllTicks()) || null, 2 * initialLeaseMs)
     .catch(() => undefined);
   await native.stop();
   const startTimes: number[] = [];
