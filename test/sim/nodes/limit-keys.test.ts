@@ -6,11 +6,16 @@ import { NodeCluster } from "./node-cluster.ts";
 const settings = { "storage.numShards": 1, replicas: 1 };
 
 /** Runs a task for each key of each queue, and returns their starts. */
-async function startsOf(cluster: NodeCluster, keys: Record<"b" | "c", string>) {
+async function startsOf(
+  cluster: NodeCluster,
+  keys: Record<"b" | "c", string>,
+  limit = {},
+  rules = {},
+) {
   const node = cluster.live;
-  await node.call("PUT /v1/limits/m", { concurrency: 1, keyConcurrency: 1 });
+  await node.call("PUT /v1/limits/m", { concurrency: 1, keyConcurrency: 1, ...limit });
   for (const [queue, own] of Object.entries(keys)) {
-    await node.call(`PUT /v1/queues/${queue}`, { limits: ["m"] });
+    await node.call(`PUT /v1/queues/${queue}`, { limits: ["m"], ...rules });
     for (const fairnessKey of own)
       await node.call("POST /v1/tasks", { queue, payload: 0, fairnessKey });
   }
@@ -49,3 +54,19 @@ test("a queue does not wait for one that has left its only key to it", () =>
     assert.equal(starts.length, 9);
     assert.ok(Math.max(...gaps) < 100, `${gaps}`);
   }));
+
+const variants = {
+  "a rate for each key": [{ keyRate: 1, keyPeriodSeconds: 1 }, {}],
+  weights: [{}, { keyWeights: ["x=3", "y=2"] }],
+  "ordered queues": [{}, { ordered: true }],
+};
+
+for (const [name, [limit, queue]] of Object.entries(variants)) {
+  test(`every task starts once, with ${name}, four shards and three nodes`, () =>
+    NodeCluster.run({ nodes: 3, settings: { "storage.numShards": 4 } }, async (cluster) => {
+      await cluster.untilSettled();
+      const starts = await startsOf(cluster, { b: "xyxyyz", c: "01234xy" }, limit, queue);
+      const tasks = starts.map((one) => `${one.queue}${one.key}`).sort();
+      assert.equal(tasks.join(" "), "bx bx by by by bz c0 c1 c2 c3 c4 cx cy");
+    }));
+}
