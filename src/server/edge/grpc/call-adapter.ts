@@ -8,9 +8,12 @@
  * message assembler and batches writes.
  */
 
+import type { EventEmitter } from "node:events";
 import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 import {
   type Metadata,
+  type Server,
   type ServerDuplexStream,
   ServerInterceptingCall,
   type ServerInterceptingCallInterface,
@@ -53,6 +56,8 @@ interface CallResources {
 const enhanceYourCalm = 0xb;
 /** The HTTP/2 error REFUSED_STREAM, after which a client may open the stream again. */
 const refusedStream = 0x7;
+/** The maximum length of a status's details. Most clients accept only 8 KiB of trailers. */
+const detailsChars = 800;
 
 export class CallAdapter {
   private isReading = true;
@@ -212,6 +217,25 @@ function trackCall(
   oldest.close(enhanceYourCalm);
 }
 
+/**
+ * Lets an HTTP/2 error that grpc-js does not catch end only its stream, instead of the process. Call it
+ * after creating the server's connection injector.
+ */
+export function containStreamErrors(server: Server): void {
+  const { http2Servers } = server as unknown as { http2Servers: Map<EventEmitter, unknown> };
+  for (const http2Server of http2Servers.keys()) {
+    const listeners = http2Server.listeners("stream");
+    http2Server.removeAllListeners("stream").on("stream", (stream: Duplex, ...rest) => {
+      try {
+        for (const listener of listeners) listener(stream, ...rest);
+      } catch (error) {
+        if (!String((error as NodeJS.ErrnoException).code).startsWith("ERR_HTTP2_")) throw error;
+        stream.destroy();
+      }
+    });
+  }
+}
+
 /** The private fields of a grpc-js call. The version is pinned, and tests verify this shape. */
 interface CallInternals {
   readonly stream: Http2Stream;
@@ -287,6 +311,9 @@ class AdaptedCall extends ServerInterceptingCall {
             deliver(metadata);
           },
         }),
+      // The details can quote a client, so they are shortened and encoded as valid UTF-8.
+      sendStatus: (ended, next) =>
+        next({ ...ended, details: Buffer.from(ended.details.slice(0, detailsChars)).toString() }),
     });
     this.adapter = adapter;
   }

@@ -22,7 +22,7 @@ import type { WorkerSession } from "../../router/admin/connected-workers.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
-import { type CallAdapters, createCallAdapters } from "./call-adapter.ts";
+import { type CallAdapters, containStreamErrors, createCallAdapters } from "./call-adapter.ts";
 import { HealthService } from "./health.ts";
 import { ProducerHandler } from "./producer-stream.ts";
 import { addReflection } from "./reflection.ts";
@@ -123,6 +123,7 @@ export class GrpcServer {
     const injector = this.grpcServer.createConnectionInjector(
       grpc.ServerCredentials.createInsecure(),
     );
+    containStreamErrors(this.grpcServer);
     this.onConnection = this.acceptor(
       (socket) =>
         this.deps.router.budget.run(() => {

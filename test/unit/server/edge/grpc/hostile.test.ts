@@ -54,6 +54,15 @@ test("5.2-04 a message over 8 MiB: RESOURCE_EXHAUSTED", async () => {
   assert.equal((await statusOf(head)).grpc, 8);
 });
 
+test("an HTTP/2 error while grpc-js accepts a stream ends only that stream", async (t) => {
+  const internals = grpc.Server as unknown as { prototype: { _retrieveHandler(): unknown } };
+  const fail = () => {
+    throw Object.assign(new Error("injected"), { code: "ERR_HTTP2_ERROR" });
+  };
+  t.mock.method(internals.prototype, "_retrieveHandler", fail, { times: 1 });
+  assert.equal((await statusOf(framed(hello))).grpc, undefined);
+});
+
 test("5.2-04 a gzip bomb: RESOURCE_EXHAUSTED; invalid gzip data: INTERNAL", async () => {
   const gzip = { "grpc-encoding": "gzip" };
   const bomb = gzipSync(Buffer.alloc(200 * MiB));

@@ -94,3 +94,13 @@ test("a watch reports each change, and a check of an unknown service is NOT_FOUN
   });
   assert.equal(code, grpc.status.NOT_FOUND);
 });
+
+test("the details of a status are shortened", async () => {
+  const request = Buffer.concat([Buffer.of(0x0a, 0x80, 0x08), Buffer.alloc(1024, "x")]);
+  const details = await new Promise((resolve) => {
+    client.makeUnaryRequest("/grpc.health.v1.Health/Check", same, same, request, (error) =>
+      resolve(error?.details),
+    );
+  });
+  assert.equal(details, "unknown service ".padEnd(800, "x"));
+});
