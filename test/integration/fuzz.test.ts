@@ -153,8 +153,9 @@ test(`${count} hostile requests and frames (seed ${seed}) neither stop nodes nor
 
   const terms = await cluster?.term();
   let measured = 0;
+  let hasExited = false;
   const runner = async (): Promise<void> => {
-    while (sent < count) {
+    while (sent < count && !hasExited) {
       const { server } = random.pick(targets);
       await send(...next(server.ports));
       if (sent < (measured + 1) * (count / 20)) continue;
@@ -163,7 +164,13 @@ test(`${count} hostile requests and frames (seed ${seed}) neither stop nodes nor
     }
   };
   const started = performance.now();
-  await Promise.all(Array.from({ length: width }, runner));
+  const exits = targets.map(async ({ id, server }) => {
+    const { code } = await server.ended;
+    hasExited = true;
+    const { stdout, stderr } = server.output;
+    assert.fail(`${id} exited with ${code}: ${stderr}${stdout.trimEnd().split("\n").at(-1)}`);
+  });
+  await Promise.race([Promise.all(Array.from({ length: width }, runner)), ...exits]);
   const seconds = (performance.now() - started) / 1000;
   console.log(`${sent} in ${seconds.toFixed(0)} s`);
   assert.equal(await cluster?.term(), terms, "no leader was lost");
