@@ -94,10 +94,10 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
         (command.usesDefaultLease ? claimFlags.usesDefaultLease : 0) |
           (command.leavesSuspects ? claimFlags.leavesSuspects : 0) |
           (command.freeSlots === undefined ? 0 : claimFlags.hasFreeSlots) |
-          (command.skippedKeys?.length ? claimFlags.skipsKeys : 0),
+          (command.skippedKeys ? claimFlags.skipsKeys : 0),
       );
       if (command.freeSlots !== undefined) out.u16(command.freeSlots);
-      if (command.skippedKeys?.length) {
+      if (command.skippedKeys) {
         out.varint(command.skippedKeys.length);
         for (const key of command.skippedKeys) out.latin1(key);
       }

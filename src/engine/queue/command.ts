@@ -86,7 +86,10 @@ export interface ClaimCommand {
   readonly freeSlots?: number | undefined;
   /** Whether the claim ends at a suspect without taking it. */
   readonly leavesSuspects?: boolean | undefined;
-  /** Keys of the first named queue whose permits are due to other queues. They keep their places. */
+  /**
+   * Keys of the first named queue whose permits are due to other queues. They keep their places. An empty
+   * list in a forwarded claim asks the leader to choose them.
+   */
   readonly skippedKeys?: readonly string[] | undefined;
 }
 

@@ -455,6 +455,7 @@ export class ShardRouter implements Router, ShardListener {
         registry: this.deps.registry,
         admission: this.admission,
         release: (grants) => this.release(grants),
+        withSkippedKeys: (shard, command) => this.waiters.withSkippedKeys(shard, command),
         claimed: (from, command) => this.exchange?.publisher.claimed(from, command),
         other: (other) => this.otherRequest(other),
       },

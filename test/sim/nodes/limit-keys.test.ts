@@ -1,6 +1,7 @@
 /** Two queues compete both for a limit's concurrency and for that of their common keys. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { homeShardOfKey } from "../../../src/common/base/task/home-shard.ts";
 import { NodeCluster } from "./node-cluster.ts";
 
 const settings = { "storage.numShards": 1, replicas: 1 };
@@ -8,11 +9,11 @@ const settings = { "storage.numShards": 1, replicas: 1 };
 /** Runs a task for each key of each queue, and returns their starts. */
 async function startsOf(
   cluster: NodeCluster,
-  keys: Record<"b" | "c", string>,
+  keys: Record<"b" | "c", Iterable<string>>,
   limit = {},
   rules = {},
+  node = cluster.live,
 ) {
-  const node = cluster.live;
   await node.call("PUT /v1/limits/m", { concurrency: 1, keyConcurrency: 1, ...limit });
   for (const [queue, own] of Object.entries(keys)) {
     await node.call(`PUT /v1/queues/${queue}`, { limits: ["m"], ...rules });
@@ -54,6 +55,22 @@ test("a queue does not wait for one that has left its only key to it", () =>
     assert.equal(starts.length, 9);
     assert.ok(Math.max(...gaps) < 100, `${gaps}`);
   }));
+
+test("a claim at a node without a replica skips such keys too", () =>
+  NodeCluster.run(
+    { nodes: 3, settings: { ...settings, "storage.numShards": 3 } },
+    async (cluster) => {
+      const { shards } = await cluster.untilSettled();
+      const node = cluster.node(shards[1]?.leader === "n1" ? "n2" : "n1");
+      const all = Array.from({ length: 100 }, (_, i) => `k${i}`);
+      const [x = "", y = "", ...others] = all.filter((key) => homeShardOfKey(key, 3) === 1);
+      const keys = { b: [x, y, x, ...Array(9).fill(y)], c: [...others.slice(0, 10), x] };
+      const starts = await startsOf(cluster, keys, {}, {}, node);
+      assert.match(starts.map(({ queue }) => queue).join(""), /^(bc){11}b$/u);
+      const ofKey = starts.filter(({ key }) => key === x);
+      assert.equal(ofKey.map(({ queue }) => queue).join(""), "bcb");
+    },
+  ));
 
 const variants = {
   "a rate for each key": [{ keyRate: 1, keyPeriodSeconds: 1 }, {}],

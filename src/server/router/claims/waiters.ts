@@ -321,7 +321,36 @@ export class Waiters implements WaiterOwner {
   /** Like `available`, for claims on nodes that have no replica and so cannot take turns. */
   availableRemotely(source: WorkSource, queue: WorkQueue): number {
     const available = this.available(queue);
-    return available > 0 ? Math.min(available, this.shareOf(source, queue, [])) : available;
+    const skippedKeys = queue.limiter ? [] : undefined;
+    return available > 0
+      ? Math.min(available, this.shareOf(source, queue, [], skippedKeys))
+      : available;
+  }
+
+  /** Chooses the keys that a claim from a node without a replica must skip. */
+  withSkippedKeys(source: WorkSource, command: ClaimCommand): ClaimCommand {
+    const { tenant, queues, count } = command;
+    if (queues === null || command.skippedKeys?.length !== 0) return command;
+    for (const name of queues) {
+      const queue: WorkQueue | undefined = source.tenant(tenant)?.queues.get(name);
+      if (!queue?.limiter || !isClaimable(queue)) continue;
+      const skippedKeys: string[] = [];
+      const share = this.shareOf(source, queue, queues, skippedKeys);
+      if (skippedKeys.length === 0) continue;
+      // The command skips keys only in its first queue, so it leaves out the others that must yield.
+      const isInTurn = (other: string) => {
+        const rest = source.tenant(tenant)?.queues.get(other);
+        return other !== name && (!rest || this.shareOf(source, rest, queues) > 0);
+      };
+      const ordered = [name, ...queues.filter(isInTurn)];
+      return {
+        ...command,
+        queues: ordered,
+        count: Math.max(1, Math.min(count, share)),
+        skippedKeys,
+      };
+    }
+    return command;
   }
 
   private wait(waiter: Waiter): void {
@@ -458,6 +487,8 @@ export class Waiters implements WaiterOwner {
     let queues = this.queuesInTurn(waiter, source, queue);
     if (queues && skippedKeys?.length) queues = [...new Set([queue.name, ...queues])];
     this.reserved.set(queue, (this.reserved.get(queue) ?? 0) + waiter.count);
+    const asksLeader =
+      queue.isReported && !waiter.lastTry && this.deps.hasLimits(request.tenant, anyQueue);
     const command: ClaimCommand = {
       kind: "claim",
       tenant: request.tenant,
@@ -469,7 +500,7 @@ export class Waiters implements WaiterOwner {
       usesDefaultLease: request.usesDefaultLease === true,
       freeSlots: request.freeSlots,
       leavesSuspects: request.leavesSuspects,
-      skippedKeys,
+      skippedKeys: skippedKeys?.length ? skippedKeys : asksLeader ? [] : undefined,
     };
     const names =
       (request.queues?.length ?? 0) * constants.queueNameChars +

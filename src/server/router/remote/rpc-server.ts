@@ -32,6 +32,8 @@ export interface PeerRequestDeps {
   readonly admission: Admission;
   /** Releases tasks that could not be delivered. */
   release(grants: readonly Grant[]): void;
+  /** See `Waiters.withSkippedKeys`. */
+  withSkippedKeys(shard: Shard, command: ClaimCommand): ClaimCommand;
   /** Called after the response to another node's claim has been sent. */
   claimed(from: StoreId, command: ClaimCommand): void;
   /** Handles the requests that do not write to a shard's log. */
@@ -138,7 +140,8 @@ function claim(deps: PeerRequestDeps, request: PeerRequest): void {
     deps.claimed(request.from, command);
     return;
   }
-  shard.submit(command, request.body.length, {
+  const inTurn = deps.withSkippedKeys(shard, command);
+  shard.submit(inTurn, request.body.length + (inTurn.skippedKeys?.join().length ?? 0), {
     done: (result) => claimed(deps, request, { shard, command, result }),
     failed: (error) => request.reject(error),
   });
