@@ -53,6 +53,10 @@ export async function runStatus(session: CliSession): Promise<number> {
         ...warnings,
         ...differing,
       ];
+  // An election may have ended between the queries, but the output shows these groups.
+  const leaderless = groups.filter(({ leaderId }) => leaderId === "");
+  if (problems.length === 0 && leaderless.length > 0)
+    problems.push(`${leaderless.length} of ${groups.length} shards have no leader`);
   const level = featureLevelOf(groups);
   const queueProblems = work?.problems.filter((problem) => !problems.includes(problem)) ?? [];
   const verdict = `nothing is wrong${queueProblems.length === 0 ? "" : " with the nodes"}`;

@@ -60,6 +60,13 @@ test("retry stops at its limit, and each request covers only the remainder", asy
   );
 });
 
+test("status fails if it shows a shard without a leader, even if the election has ended since", async () => {
+  const groups = [{ shard: 0, leaderId: "", term: 1, members: [] }];
+  const { url } = await script([{ nodes: [], groups, problems: [], warnings: [], shards: [] }]);
+  const { code, stdout } = await runCli(["--json", "--url", url, "status"]);
+  assert.deepEqual([code, JSON.parse(stdout).problems], [1, ["1 of 1 shards have no leader"]]);
+});
+
 test("doctor checks peers that are reachable, unreachable, or on another version", async () => {
   const { url } = await script([{ nodes: [{ id: "n2", version: "99.0.0" }], leader: "n2" }]);
   const { host } = new URL(url);
