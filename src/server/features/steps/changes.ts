@@ -1,6 +1,6 @@
 /** What a worker can do to the steps of a task that it holds. Every change can be repeated. */
 
-import { encodeRow } from "../../../common/base/codec.ts";
+import { decodeWith, encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
 import { stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.ts";
@@ -23,7 +23,7 @@ import {
   type StepEntry,
   waitingOf,
 } from "./entry.ts";
-import { failureCodec, plainFailure } from "./failure.ts";
+import { failedStepOf, failureCodec, plainFailure, recordFailedAttempt } from "./failure.ts";
 import { consumeSignal, signalFor } from "./inbox.ts";
 import { beginBatchWait, invoke } from "./invoke.ts";
 import { decodeStepName } from "./names.ts";
@@ -202,8 +202,8 @@ function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry 
   const { timeMs } = state.counters;
   const retry = change.retry as StepRetry;
   const maxAttempts = retry.maxAttempts ?? block.get(col.MAX_ATTEMPTS, offset);
-  const fits = steps.hasCapacity(value.length - step.valueBytes);
-  return store(steps, step, fits ? value : errorTooLarge, (stored) => {
+  const failure = steps.hasCapacity(value.length - step.valueBytes) ? value : errorTooLarge;
+  return store(steps, step, failure, (stored) => {
     stored.startedMs ||= Math.max(timeMs - amount, 1);
     stored.dueMs = 0;
     if (steps.refuses(stored.flags)) return steps.finish(stored, entryState.canceled);
@@ -211,6 +211,10 @@ function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry 
     if (stored.count >= maxAttempts) return steps.finish(stored, entryState.failed);
     const delayMs = retry.delayMs ?? backoffMsOf(steps, retry, attempt);
     stored.dueMs = delayMs === 0 ? 0 : timeMs + delayMs;
+    if (retry.postpones) return;
+    // The next attempt replaces the step's error, and may begin under the same lease.
+    const error = decodeWith(failureCodec, failure);
+    recordFailedAttempt(state, steps, "nacked", error, failedStepOf(stored));
   });
 }
 

@@ -210,6 +210,7 @@ function applyChanges(
       outcomes.push({ ...plain, step, isEnding, created: isFirst ? steps.number : 0 });
     }
     work += steps.work;
+    if (change.op === "fail") work += block.getOptional(col.HISTORY_BYTES, task.offset);
   }
   return { kind: "stepsChanged", count: index, outcomes };
 }

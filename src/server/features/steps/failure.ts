@@ -52,15 +52,21 @@ export function storedResultOf(state: State, { block, offset }: TaskPlace) {
   return row ? readResultRow(asBuffer(row), reference % 256) : { result: null, error: null };
 }
 
+function lastAttemptOf(state: State, { block, offset }: TaskPlace) {
+  const key = attemptKeys(block, offset).at(-1);
+  const row = key === undefined ? undefined : state.readRow(key);
+  // A row that was lost with a damaged store is empty.
+  return row?.length ? readAttempt(row) : null;
+}
+
 /** Returns the error and the exception of a task's last attempt. */
 export function failureOfTask(state: State, task: TaskPlace): StepFailure {
   const { block, offset } = task;
   const reference = block.get(col.RESULT, offset);
   const fixed = reference === leaseExpiredResult ? "LEASE_EXPIRED" : cancelReasonOf(reference);
   if (fixed !== null) return plainFailure(fixed);
-  const [attemptKey, key] = [attemptKeys(block, offset).at(-1), exceptionsKey(block, offset)];
-  const attempt = key && attemptKey ? state.readRow(attemptKey) : undefined;
-  const number = attempt && readAttempt(attempt).exceptionNumber;
+  const key = exceptionsKey(block, offset);
+  const number = key === null ? undefined : lastAttemptOf(state, task)?.exceptionNumber;
   const exception =
     key && number !== undefined ? readExceptions(state.readRow(key)).get(number) : undefined;
   const error = storedResultOf(state, task).error ?? noBytes;
@@ -71,17 +77,33 @@ export function failedStepOf({ name, kind, count }: StepEntry): FailedStep {
   return { name: decodeStepName(name), attempt: kind === entryKind.run ? count : 0 };
 }
 
+/** Adds a failure to a leased task's attempt history, unless it is the step's attempt that is last there. */
+export function recordFailedAttempt(
+  state: State,
+  task: TaskPlace,
+  outcome: AttemptOutcome,
+  { error, exception }: StepFailure,
+  step: FailedStep | null,
+): void {
+  const last = step && lastAttemptOf(state, task);
+  const isSame = last?.step?.name === step?.name && last?.step?.attempt === step?.attempt;
+  const { block, offset } = task;
+  if (last && isSame && last.startedMs === block.get(col.UPDATED, offset)) return;
+  const details = { exception: exception.length > 0 ? exception : undefined, step };
+  recordAttempt(state, block, offset, outcome, error, details);
+}
+
 /** Records the failure of a leased task's attempt, and makes it the task's error. */
 export function recordFailure(
   state: State,
-  { block, offset }: TaskPlace,
+  task: TaskPlace,
   outcome: AttemptOutcome,
-  { error, exception }: StepFailure,
+  failure: StepFailure,
   step: FailedStep | null = null,
 ): void {
-  const details = { exception: exception.length > 0 ? exception : undefined, step };
-  recordAttempt(state, block, offset, outcome, error, details);
+  const { block, offset } = task;
+  recordFailedAttempt(state, task, outcome, failure, step);
   const group = new SettleGroupWriter();
-  group.fail(block.idOf(offset, state.home), 0, 0, error, null);
+  group.fail(block.idOf(offset, state.home), 0, 0, failure.error, null);
   storeOutcome(state, block, offset, group.finish());
 }
