@@ -45,7 +45,8 @@ def _schedule_of(transport: Transport, definition: TaskDefinition[Any, Any], nam
             rule = "its payload and options must not be computed anew each time"
             raise ValueError(f"{rule}; give all fields a value")
     except ValueError as error:
-        raise ValueError(f"{definition.name}: schedules.{name}: {error}") from error
+        hint = " (the default is {}, for a handler that takes a dict)" if run.payload == {} else ""
+        raise ValueError(f"{definition.name}: schedules.{name}: {error}{hint}") from error
     for inherited in ("queue", "defaultMaxAttempts", *fields.pop("defaults", ())):
         fields.pop(inherited, None)
     fields = transport.pipeline.with_encoded(
