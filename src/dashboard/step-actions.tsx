@@ -1,5 +1,6 @@
 /** The dialogs that send a signal to a task, and retry it from a step. */
 import { call, pathOf, send } from "./api.ts";
+import { ApiError } from "./api-error.ts";
 import { openDialog } from "./parts/dialog.tsx";
 import { Field, formTexts } from "./parts/field.tsx";
 import { withRawMember } from "./pure/exact-json.ts";
@@ -50,7 +51,7 @@ export function sendSignal(id: string, names: readonly string[], onDone: () => v
 }
 
 export function retryFromStep(
-  { id, state }: { readonly id: string; readonly state: string },
+  { id }: { readonly id: string },
   from: StepJson,
   steps: readonly StepJson[],
   onDone: () => void,
@@ -63,18 +64,27 @@ export function retryFromStep(
     later.length === 0
       ? "This step is discarded and runs again, with its side effects."
       : `This step and ${plural(later.length, "later step")} are discarded and run again, with their side effects.`;
+  const retry = async (repeat: boolean) => {
+    // Not repeated automatically, because a repeat would discard the step's new result too.
+    const body = { fromStep: from.name, repeat };
+    await call(`tasks/${pathOf(id)}/retry`, { method: "POST", body });
+    refreshSummary();
+    onDone();
+    return `The task runs again from ${from.name}`;
+  };
+  const offerRepeat = (thrown: unknown): never => {
+    if (thrown instanceof ApiError && thrown.field === "repeat") {
+      const text = `The retry was refused because ${thrown.message}.`;
+      const title = "Repeat work that was not undone?";
+      openDialog({ title, text, action: "Repeat", isDangerous: true, run: () => retry(true) });
+    }
+    throw thrown;
+  };
   openDialog({
     title: `Retry from ${from.name}?`,
     text: `${dropped} Earlier steps keep their results.${hasChildren ? " The unfinished child tasks of discarded steps are canceled." : ""}`,
     action: "Retry",
     isDangerous: true,
-    run: async () => {
-      // Not repeated automatically, because a repeat would discard the step's new result too.
-      const body = { fromStep: from.name, repeat: state === "completed" };
-      await call(`tasks/${pathOf(id)}/retry`, { method: "POST", body });
-      refreshSummary();
-      onDone();
-      return `The task runs again from ${from.name}`;
-    },
+    run: () => retry(false).catch(offerRepeat),
   });
 }

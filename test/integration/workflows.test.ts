@@ -185,7 +185,7 @@ test("a retry passes over the failed tasks of a canceled workflow, and reports t
   const notRetried = [{ id: charge, state: "failed", rejected: true }];
   assert.deepEqual(await response.json(), { retried: 0, rejected: 1, notRetried, more: false });
   const { stdout } = await runQuorumq(["queue", "retry", "pay"], { QUORUMQ_URL: server.url });
-  assert.match(stdout, /^0 retried: 1 rejected.* task retry <id> gives the reason/);
+  assert.match(stdout, /^0 retried, 1 rejected.* task retry <id> gives the reason/);
   assert.equal((await http.workflows.get(made.id)).state, "canceled");
 });
 

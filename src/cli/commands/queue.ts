@@ -242,7 +242,7 @@ async function runBulkAction(
       ? await explainEmptyRetry(client, queue, { ids, states })
       : undefined);
   session.output.print({ queue, [name]: count, rejected, reason }, () => [
-    `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
+    `${count} ${name}${reason === undefined ? "" : `${rejected ? "," : ":"} ${reason}`}`,
   ]);
   return rejected ? cliExitCodes.conflict : cliExitCodes.ok;
 }

@@ -110,6 +110,9 @@ Examples:
 
 type Args = readonly string[];
 
+/** The number of a log's last lines that `task get` prints. */
+const shownLogLines = 25;
+
 async function runTaskGet(session: CliSession, [id]: Args, flags: TaskFlags) {
   const client = await session.client();
   const task = await client.tasks.get(await findTaskId(client, id, flags));
@@ -117,10 +120,14 @@ async function runTaskGet(session: CliSession, [id]: Args, flags: TaskFlags) {
   const worker =
     task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
   const steps = task.hasSteps ? await client.tasks.steps(task.id) : undefined;
+  // The log names the steps that a retry has dropped.
+  const log = task.hasSteps ? await client.tasks.getLog(task.id).catch(() => null) : null;
+  const logRows = (log?.lines ?? []).slice(-shownLogLines).map(({ at, text }) => [at, text]);
   session.output.print({ ...task, worker: worker ?? undefined, ...steps }, () => [
     ...session.output.fields(taskFields(task, worker)),
     ...(steps === undefined ? [] : stepLines(session.output, steps)),
     ...attemptLines(session, task),
+    ...(logRows.length === 0 ? [] : ["", session.output.table(["TIME", "LOG"], logRows)]),
     ...exceptionLines(task),
   ]);
 }

@@ -76,7 +76,7 @@ describe("a finished task", () => {
     await run(["work", "partly", "-n", "2", "--exec", "exit 100"]);
     await enqueue("--unique-key", "k");
     const { code, stdout } = await run(["queue", "retry", "partly"]);
-    assert.match(stdout, /^1 retried: 1 rejected/);
+    assert.match(stdout, /^1 retried, 1 rejected/);
     assert.equal(code, 5);
   });
 });

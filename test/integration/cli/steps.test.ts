@@ -48,7 +48,7 @@ test("a refused retry fails and leads to its reason, and canceled tasks are coun
   const id = (await run("enqueue undone 1")).trim();
   await run(`task result ${id} --wait 30s`, 1);
   await worker.stop();
-  assert.match(await run("queue retry undone", 5), /^0 retried: 1 rejected.* task retry <id>/u);
+  assert.match(await run("queue retry undone", 5), /^0 retried, 1 rejected.* task retry <id>/u);
   const [{ fingerprint }] = (await json("task errors --queue undone")).groups;
   const { stderr } = await runInProcess("task errors --queue undone", { env: reaching(server) });
   assert.match(stderr, /has compensated: .* --from-step/u);
@@ -99,6 +99,7 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   await run("task retry --idempotency-key order-7 --from-step charge --repeat");
   await handle.result();
   assert.deepEqual(calls, ["quote", "charge", "charge"]);
+  assert.match(await run(`task get ${id}`), /dropped the step "charge": completed at/u);
   await worker.stop();
   await run(`task retry ${id} --from-step approved --discard-signals --repeat`);
   assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);

@@ -105,14 +105,24 @@ function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | 
   return refusal;
 }
 
+const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
+  rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
+
+/** Returns whether the task's last steps include work that no finished cleanup has undone. */
+function needsRepeat(task: Task, later: readonly TaskStep[]): boolean {
+  const isClean =
+    isFinished(task) && !later.some((one) => one.cleanup && one.state !== "completed");
+  return later
+    .slice(isClean ? later.findLastIndex((step) => step.cleanup) + 1 : 0)
+    .some((one) => hasWorked(one) || one.kind === "child");
+}
+
 /** Returns whether dropping the task's last steps could keep work that was undone, or lose a compensation. */
 function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boolean {
   const isReaction = (step: TaskStep) =>
     step.cleanup ||
     step.hasCompensated ||
     (!step.provisional && (step.state === "failed" || step.state === "canceled"));
-  const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
-    rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
   const timeout = later.findIndex(({ state }) => state === "timed_out");
   const hasActed =
     task.isDecided ||
@@ -120,11 +130,7 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
     later.some(isReaction) ||
     (timeout >= 0 && later.slice(timeout).some(hasWorked));
   if (task.isAbandoned || later.some((step) => step.cleanup && step.provisional)) return true;
-  if (!hasActed)
-    return (
-      !!later[0]?.provisional &&
-      later.some((step) => step.kind === "child" && (hasWorked(step) || step.provisional))
-    );
+  if (!hasActed) return false;
   const isKept = (step: TaskStep) =>
     (step.kind === "loop" || hasWorked(step)) && !later.includes(step);
   return stepsOf(task).steps.some(isKept) || parentOf(model, task) !== undefined;
@@ -141,6 +147,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
+  if (!repeat && needsRepeat(task, later)) return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");

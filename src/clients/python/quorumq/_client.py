@@ -169,7 +169,8 @@ class Tasks:
         `from_step` drops this step and all later ones; the task then only must not be running.
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
         task although its handler has already acted on its failure, for example by a refund.
-        A completed task with steps needs `repeat`, because they take effect a second time.
+        `repeat` lets steps take effect a second time: those of a completed task, or discarded ones
+        that no cleanup step has undone.
         """
         return run_blocking(
             _calls.retry(self._transport, task_id, from_step, discard_signals, force, repeat)

@@ -93,8 +93,8 @@ export interface TaskAccess {
    * Runs a finished task again, as `queues.retry` does. With `fromStep`, it discards that step and all
    * that were created later, and the task need not have finished. With `force`, its failed steps run
    * again even if it or its parent has acted on the failure, and `fromStep` may keep steps that a
-   * compensation may have undone. A completed task with steps needs `repeat`, because they take effect a
-   * second time. Requires the rights for `queues.retry`.
+   * compensation may have undone. `repeat` lets steps take effect a second time: those of a completed task,
+   * or discarded ones that no cleanup step has undone. Requires the rights for `queues.retry`.
    * @throws QuorumQError precondition_failed if the task is leased, is unfinished without `fromStep`,
    *   or may not run again; not_found; unknown_outcome
    */

@@ -31,7 +31,7 @@ export function taskHasActed(first: StepEntry | null): QueueError {
   return new QueueError(
     "precondition_failed",
     "the task or one of its children has already acted on the failure, for example by a compensation: " +
-      `to start over, retry from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ${forceWarning}`,
+      `if its work was undone, start over from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ${forceWarning}`,
   );
 }
 
@@ -76,9 +76,6 @@ const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisiona
 const isHandledFailure = (step: StepEntry) =>
   (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
 
-const isEndedChild = (step: StepEntry) =>
-  step.kind === entryKind.child && (hasWorked(step) || isOpenFailure(step));
-
 /** Returns whether the handler has had no outcome from the step on which it could have acted. */
 const isOpen = (step: StepEntry) => step.state === entryState.waiting || isOpenFailure(step);
 
@@ -94,7 +91,7 @@ function mayCompensate({ flags }: TaskSteps, dropped: readonly StepEntry[]): boo
 
 const refusal = (text: string) =>
   new QueueError("precondition_failed", text, { field: "fromStep" });
-const quoted = ({ name }: StepEntry) => JSON.stringify(decodeStepName(name));
+export const quoted = ({ name }: StepEntry) => JSON.stringify(decodeStepName(name));
 
 /** Returns why a retry needs `force` to drop the task's last steps, or null. */
 export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): QueueError | null {
@@ -110,13 +107,7 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
     return refusal(
       "the step belongs to the cleanup, and the work would continue after its compensation: retry from the first step",
     );
-  if (!mayCompensate(steps, dropped)) {
-    const child = dropped.find(isEndedChild);
-    if (!child || !isOpenFailure(first)) return null;
-    return refusal(
-      `a new child would repeat the work of ${quoted(child)}: retry without fromStep to continue, or with force to repeat it`,
-    );
-  }
+  if (!mayCompensate(steps, dropped)) return null;
   const isKeptWork = (step: StepEntry) =>
     step.sequence < first.sequence && (hasWorked(step) || step.kind === entryKind.loop);
   const work = steps.select(isStepAt).find(isKeptWork);
@@ -130,6 +121,24 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   return refusal(
     `${cause} a step of its parent: retry with force if it has not, or else the parent from its first step`,
   );
+}
+
+/** A child may have done a part of its work in any state. */
+const hasEffects = (step: StepEntry) => hasWorked(step) || step.kind === entryKind.child;
+
+/**
+ * Returns why a retry needs `repeat` to drop the task's last steps, or null. Only the cleanup steps of a
+ * finished task count as having undone the work before them.
+ */
+export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boolean) {
+  const cleanup = dropped.filter(({ flags }) => flags & entryFlags.isCleanup);
+  const isUndone = hasFinished && cleanup.every(({ state }) => state === entryState.completed);
+  const undoneUpTo = isUndone ? (cleanup.at(-1)?.sequence ?? 0) : 0;
+  const work = dropped.find((step) => step.sequence > undoneUpTo && hasEffects(step));
+  if (!work) return null;
+  const cause = hasFinished ? "no cleanup step has undone it" : "the task is still in progress";
+  const text = `the step ${quoted(work)} would take effect a second time, and ${cause}: retry with repeat if that is intended`;
+  return new QueueError("precondition_failed", text, { field: "repeat" });
 }
 
 /**

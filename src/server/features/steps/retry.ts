@@ -1,8 +1,12 @@
 /** The retry of one task, which can also drop steps, or reopen those that it has acted on. */
 
+import { ByteWriter } from "../../../common/base/bytes.ts";
+import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { formatTime } from "../../../common/base/rfc3339.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
+import { stepStates } from "../../../common/base/task/steps.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import {
   col,
@@ -13,6 +17,7 @@ import {
   waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
+import { appendLog } from "../../../engine/queue/state/task-history.ts";
 import { enqueueTasks, operations, retryTasks } from "../../../engine/queue/transition.ts";
 import { addToBacklog } from "./backlog.ts";
 import { releaseStep } from "./children.ts";
@@ -27,8 +32,10 @@ import {
 } from "./column.ts";
 import {
   checkDropping,
+  checkRepeating,
   keptKeysOf,
   parentHasActed,
+  quoted,
   taskHasActed,
   taskHasCompleted,
 } from "./compensation.ts";
@@ -48,6 +55,9 @@ import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
 import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
 
+/** The maximum number of dropped steps that a retry logs, so that the handler's own lines remain. */
+const loggedStepsMax = 20;
+
 export interface RetryOptions {
   /** The first step to drop; "" = none. */
   readonly name: string;
@@ -58,7 +68,7 @@ export interface RetryOptions {
    * discarded even if another task needs it.
    */
   readonly isForced: boolean;
-  /** Whether the steps of a completed task may run again. */
+  /** Whether steps may take effect a second time. */
   readonly repeats: boolean;
 }
 
@@ -135,6 +145,19 @@ function reopenAll(state: State, { block, offset }: TaskPlace): null {
   return null;
 }
 
+/** Keeps a record of dropped steps in the task's log. Those at the end include the compensation. */
+function logDropped({ state, block, offset }: TaskSteps, dropped: readonly StepEntry[]): void {
+  const last = dropped.slice(-loggedStepsMax);
+  const lines = new ByteWriter(256);
+  lines.utf8(`retried from the step ${quoted(dropped[0] as StepEntry)}`);
+  for (const step of last) {
+    const time = step.finishedMs > 0 ? ` at ${formatTime(state.wall.of(step.finishedMs))}` : "";
+    lines.utf8(`dropped the step ${quoted(step)}: ${stepStates[step.state]}${time}`);
+  }
+  const log = { count: 1 + last.length, bytes: lines.finish(), dropped: 0 };
+  appendLog(state, block, offset, log, constants.taskLogLines);
+}
+
 function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): QueueError | null {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
@@ -150,7 +173,9 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const first = stored.step(options.name);
   if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
-  const refusal = options.isForced ? null : checkDropping(stored, dropped);
+  const refusal =
+    (options.isForced ? null : checkDropping(stored, dropped)) ??
+    (options.repeats ? null : checkRepeating(dropped, isFinished(current)));
   if (refusal) return refusal;
   const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
@@ -175,6 +200,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
       returned.push([{ ...step }, steps.wholeValue(step) ?? noBytes]);
     return false;
   });
+  logDropped(steps, dropped);
   if (keptKeys) steps.countRestart(steps.restarts, keptKeys);
   for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {
     const signal = { number: wait.link, receivedMs: wait.finishedMs, id: "", payload };

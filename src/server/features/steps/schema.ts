@@ -152,7 +152,9 @@ export const retryTaskBody = strictObject({
     boolean("Whether the signals of the dropped steps are deleted, not read again; default: false"),
   ),
   repeat: Optional(
-    boolean("Whether the steps of a completed task may take effect a second time; default: false"),
+    boolean(
+      "Whether steps may take effect a second time: those of a completed task, or dropped ones that no cleanup step has undone; default: false",
+    ),
   ),
   force: Optional(
     boolean(

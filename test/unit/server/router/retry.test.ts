@@ -30,7 +30,7 @@ describe("a retried unique task", () => {
     await node.finish(first, failure);
     const holder = await node.lease(unique);
     await node.restart();
-    for (const body of [{}, { fromStep: "a" }]) {
+    for (const body of [{}, { fromStep: "a", repeat: true }]) {
       const refusal = await node.send(retryOne, first.id, body);
       equal(refusal.code, "idempotency_conflict");
       match(JSON.stringify(refusal), new RegExp(holder.id));

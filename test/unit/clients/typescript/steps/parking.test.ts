@@ -85,7 +85,7 @@ test("a handler starts again if a retry has changed its steps, or an update its 
     worker: { parkedExecutions: 100 },
   });
   await drain();
-  await client.tasks.retry(handle.id, { fromStep: "a" });
+  await client.tasks.retry(handle.id, { fromStep: "a", repeat: true });
   await drain();
   await client.tasks.update(handle.id, { payload: 7 });
   await handle.signal("go");

@@ -36,7 +36,7 @@ async function startOrder(t: TestContext, onError: "throw" | "refund" | "refund 
     await advance("1m");
     return [...effects.values()].join();
   }
-  return { retry, shipments };
+  return { retry, shipments, handle, advance, client };
 }
 
 for (const onError of ["refund", "refund and return"] as const) {
@@ -59,6 +59,50 @@ test("a repeated retry does not charge and ship a second time", async (t) => {
   for (const options of [{}, { fromStep: "charge" }, { force: true }])
     await assert.rejects(retry({ ...options, repeat: false }), { ...refused, field: "repeat" });
 });
+
+test("a retry that is repeated while the order is in progress does not charge again", async (t) => {
+  const { retry, handle, advance, client } = await startOrder(t, "refund");
+  await client.tasks.retry(handle.id, { fromStep: "charge" });
+  await advance("500ms");
+  assert.equal((await handle.get()).step, "pack");
+  for (const force of [false, true])
+    await assert.rejects(retry({ fromStep: "charge", force, repeat: false }), { field: "repeat" });
+  assert.equal(await retry({ fromStep: "pack", repeat: false }), "charge,refund,charge,ship");
+});
+
+test("a retry from the first step does not repeat a charge that was not refunded", async (t) => {
+  const { retry } = await startOrder(t, "throw");
+  await assert.rejects(retry({ fromStep: "open", repeat: false }), /"charge" would take effect/u);
+  assert.equal(await retry({ fromStep: "ship", repeat: false }), "charge,ship");
+});
+
+test("the log names the steps that a retry has dropped", async (t) => {
+  const { retry, handle, client } = await startOrder(t, "refund");
+  await retry({ fromStep: "charge" });
+  const { lines } = await client.tasks.getLog(handle.id);
+  assert.deepEqual(
+    lines.map(({ text }) => text.replace(/ at \d{4}-\S+Z$/u, "")),
+    [
+      'retried from the step "charge"',
+      'dropped the step "charge": completed',
+      'dropped the step "pack": completed',
+      'dropped the step "ship": failed',
+      'dropped the step "refund": completed',
+    ],
+  );
+});
+
+for (const backoffSeconds of [0.001, 30]) {
+  test(`the history has each failed attempt of a step once, with a backoff of ${backoffSeconds} s`, async (t) => {
+    const charge = ({ attempt }: StepContext) => Promise.reject(new Error(`timeout ${attempt}`));
+    const { handle, advance } = await startTask(t, ({ step }) =>
+      step.run("charge", charge, { maxAttempts: 3, backoffPolicy: "fixed", backoffSeconds }),
+    );
+    await advance("5m");
+    const errors = (await handle.get()).attemptHistory.map(({ exception }) => exception?.message);
+    assert.deepEqual(errors, ["timeout 1", "timeout 2", "timeout 3"]);
+  });
+}
 
 test("each retry of a completed task takes effect", async (t) => {
   const { retry } = await startOrder(t, "refund and return");
@@ -92,7 +136,7 @@ test("such a step keeps its key when steps before or after it are repeated", asy
     });
     for (let i = 0; i < 2; i++) {
       await advance("1m");
-      await client.tasks.retry(handle.id, { fromStep });
+      await client.tasks.retry(handle.id, { fromStep, repeat: true });
     }
     await advance("1h");
     assert.deepEqual(keys.charge, Array(4).fill(`${handle.id}:charge`));
@@ -187,7 +231,8 @@ test("a retry continues no task of a tree in which a child has refunded", async 
   await assert.rejects(client.tasks.retry(handle.id), refused);
   await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), refused);
   await assert.rejects(client.tasks.retry(childId, { fromStep: "invoice" }), refused);
-  await client.tasks.retry(handle.id, { fromStep: "charge" });
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "charge" }), { field: "repeat" });
+  await client.tasks.retry(handle.id, { fromStep: "charge", repeat: true });
 });
 
 test("a retry from a failed child does not repeat that child's charge", async (t) => {
@@ -206,9 +251,23 @@ test("a retry from a failed child does not repeat that child's charge", async (t
   await client.tasks.retry(handle.id);
   await advance("1m");
   assert.equal(keys.size, 1);
-  await client.tasks.retry(handle.id, { fromStep: "pay", force: true });
+  await client.tasks.retry(handle.id, { fromStep: "pay", repeat: true });
   await advance("1m");
   assert.equal(keys.size, 2);
+});
+
+test("nor does it if the child has acted on its failure without a refund", async (t) => {
+  const pay = childOf("pay", async (step) => {
+    await step.run("charge", succeed);
+    await step.run("ship", fail).finally(() => step.run("alert", succeed));
+  });
+  const { handle, advance, client } = await startTask(
+    t,
+    ({ step }) => step.invoke(pay, {}, { name: "pay" }),
+    { others: [pay] },
+  );
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), { field: "repeat" });
 });
 
 test("a refund in a finished round of a loop is remembered", async (t) => {
@@ -247,7 +306,7 @@ test("a step that has completed beside the failed one keeps its key", async (t) 
     ]),
   );
   await advance("1m");
-  await client.tasks.retry(handle.id, { fromStep: "mail" });
+  await client.tasks.retry(handle.id, { fromStep: "mail", repeat: true });
   await advance("1m");
   assert.equal(keys.size, 1);
 });

@@ -95,7 +95,7 @@ describe("a step that fails", () => {
     await node.restart();
     assertHas(await retry(node, first), refused);
     assertHas(await node.must("POST /queues/:queue/retry", "q"), { retried: 0, rejected: 1 });
-    assertHas(await retry(node, first, { fromStep: "ship" }), { state: "ready" });
+    assertHas(await retry(node, first, { fromStep: "ship", repeat: true }), { state: "ready" });
     assert.equal(await node.states(first.id), "caught:failed");
     await node.check();
   });

@@ -577,7 +577,9 @@ describe("a task that runs again", () => {
     assertHas((await node.op(lease, "wait", "s")).step, { result: 7 });
     const child = await node.invoke(lease);
     await node.suspend(lease, "kid");
-    assertHas(await retry("kid"), { state: "ready" });
+    assertHas(await retry("kid"), { field: "repeat" });
+    const again = { fromStep: "kid", repeat: true };
+    assertHas(await node.must("POST /tasks/:id/retry", id, again), { state: "ready" });
     assertHas(await node.task(child), { error: "PARENT_CANCELED" });
     await node.finish(await node.claim());
     assertHas(await retry("bad"), { code: "precondition_failed" });

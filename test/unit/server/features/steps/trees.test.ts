@@ -311,8 +311,8 @@ for (const shards of [1, 4]) {
         await node.change("cancel", lease.id);
         await tree.settle();
         await node.op(lease, "finish", undefined, { outcome: "cleaned_up" });
-        assertHas(await tree.retry(lease.id, { fromStep: "later" }), { field: "fromStep" });
-        await tree.retry(lease.id, { fromStep: "later", force: true });
+        assertHas(await tree.retry(lease.id, { fromStep: "later" }), { field: "repeat" });
+        await tree.retry(lease.id, { fromStep: "later", repeat: true });
         assert.equal(await tree.states(earlier, later), "ready canceled");
         assertHas(await tree.retry(later), { code: "precondition_failed" });
         await node.wait(12_000);
@@ -327,7 +327,7 @@ for (const shards of [1, 4]) {
         const [parent] = await tree.family();
         await tree.settle();
         const leaf = await node.invoke(await node.claim("kids"), "leaf", { queue: "leaves" });
-        await tree.retry(parent, { fromStep: "kid" });
+        await tree.retry(parent, { fromStep: "kid", repeat: true });
         assert.equal(await tree.states(leaf), "canceled");
         assertHas(await tree.retry(leaf), { code: "precondition_failed" });
       },
