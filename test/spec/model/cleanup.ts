@@ -25,6 +25,7 @@ export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending[
   if (state === "failed") own.settle();
   if (ending) ending.canFail = true;
   else task.ending = { state, failureReason: failureReason ?? undefined };
+  if (!ending) own.beforeCleanup = [...own.steps];
   const keepsLease = task.state === "leased" && cause === "cancel";
   task.attempts = keepsLease ? 1 : 0;
   task.hasStarted = true;
@@ -115,6 +116,8 @@ export function reopenFailures(model: Model, task: Task): void {
     own.settle();
   }
   const isOpen = (step: TaskStep) => step.provisional && !refuses(task, step);
+  if (own.steps.some((step) => isOpen(step) && own.beforeCleanup.includes(step)))
+    own.isUnwound = false;
   own.drop((step) => step.state === "retrying" || (isOpen(step) && !reopen(model, step)));
   own.forgetHandler();
 }

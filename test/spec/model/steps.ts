@@ -71,6 +71,9 @@ interface Retry {
 function retryFinished(model: Model, task: Task, force = false): Expected {
   if (task.state === "deleted") return { code: "not_found" };
   if (!isFinished(task)) return { code: "precondition_failed" };
+  const isOver = (hasCompensated(task) || task.isAbandoned) && task.state !== "completed";
+  if (!force && isOver && stepsOf(task).steps.some((step) => step.cleanup && step.provisional))
+    return finishCleanup(model, task);
   if (!force || task.state === "completed") return rerunOne(model, task, force) ?? { id: task.id };
   const refusal = rerunKeepingSteps(model, task, force);
   if (refusal) return refusal;
@@ -78,6 +81,25 @@ function retryFinished(model: Model, task: Task, force = false): Expected {
     (step) => step.state === "retrying" || (hasFailed(step) && !reopen(model, step)),
   );
   return restart(model, task);
+}
+
+/** A task whose work must not continue runs again only for its failed cleanup steps. */
+function finishCleanup(model: Model, task: Task): Expected {
+  const { ending, isDecided, isAbandoned } = task;
+  const refusal = rerunKeepingSteps(model, task);
+  if (refusal) return refusal;
+  Object.assign(task, { isDecided, isAbandoned });
+  task.ending = { state: "canceled", failureReason: undefined, ...ending, isConfirmed: true };
+  const own = stepsOf(task);
+  own.settle();
+  reopenFailures(model, task);
+  own.endOverdue(model);
+  const refused = own.steps.filter((step) => isPending(step) && !step.cleanup);
+  for (const step of refused)
+    if (step.kind !== "child" && step.kind !== "loop") finishStep(model, step, "canceled");
+  cancelChildren(model, refused);
+  retryChildren(model, task);
+  return { id: task.id };
 }
 
 function restart(model: Model, task: Task): Expected {
@@ -112,9 +134,8 @@ const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
 function needsRepeat(task: Task, later: readonly TaskStep[]): boolean {
   const isClean =
     isFinished(task) && !later.some((one) => one.cleanup && one.state !== "completed");
-  return later
-    .slice(isClean ? later.findLastIndex((step) => step.cleanup) + 1 : 0)
-    .some((one) => hasWorked(one) || one.kind === "child");
+  const undone = isClean ? later.findLastIndex((step) => step.cleanup) : -1;
+  return later.some((one, i) => (hasWorked(one) ? i > undone : one.kind === "child"));
 }
 
 /** Returns whether dropping the task's last steps could keep work that was undone, or lose a compensation. */
@@ -156,6 +177,8 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   own.drop((step) => isReopened(step) && !reopen(model, step));
   for (const step of [...own.steps.filter((one) => one.provisional), ...dropped])
     abandon(model, step);
+  if (!repeat && own.steps.length === 0 && dropped.some((step) => step.cleanup))
+    own.isOpened = false;
   const returned = discardSignals ? [] : dropped.flatMap(({ taken }) => taken ?? []);
   own.unread = [...returned.map((one) => ({ ...one, signalId: undefined })), ...own.unread];
   own.unread.sort((a, b) => a.receivedAt - b.receivedAt);

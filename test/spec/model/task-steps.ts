@@ -112,6 +112,8 @@ class TaskSteps {
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;
+  /** The steps that existed when the last cleanup began. */
+  beforeCleanup: readonly TaskStep[] = [];
   /** Whether a step may be running under this lease, and whether such a lease has ended. */
   isWorking = false;
   isInterrupted = false;

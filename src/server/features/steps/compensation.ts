@@ -27,11 +27,20 @@ const roundingMs = 2;
 
 const forceWarning = "force continues work that was undone, and can ship a refunded order";
 
-export function taskHasActed(first: StepEntry | null): QueueError {
+/** Names the steps after the failure, because only the operator knows what they have undone. */
+export function taskHasActed(steps: readonly StepEntry[]): QueueError {
+  const [first] = steps;
+  const failedAt = steps.findLastIndex((step) => isHandledFailure(step) && !isCleanup(step));
+  const actions = steps.filter(
+    (step, i) => hasWorked(step) && (isCleanup(step) || (failedAt >= 0 && i > failedAt)),
+  );
+  const how =
+    actions.length === 0 ? "" : `, with the steps ${actions.slice(-5).map(quoted).join(", ")}`;
   return new QueueError(
     "precondition_failed",
-    "the task or one of its children has already acted on the failure, for example by a compensation: " +
-      `if its work was undone, start over from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ${forceWarning}`,
+    `the task or one of its children has already acted on the failure${how}: if that was a compensation of all its work, ` +
+      `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ` +
+      "only if it has undone nothing, such as an alert, continue with force",
   );
 }
 
@@ -73,6 +82,11 @@ function hasWorked({ kind, state, count }: StepEntry): boolean {
 
 const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
 
+export const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
+
+/** Returns whether the step is a compensation that a retry can still finish. */
+export const isOwed = (step: StepEntry) => isCleanup(step) && isOpenFailure(step);
+
 const isHandledFailure = (step: StepEntry) =>
   (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
 
@@ -98,7 +112,7 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   const { flags } = steps;
   const first = dropped[0] as StepEntry;
   if (flags & stepFlags.isAbandoned) return parentHasActed;
-  const owed = dropped.find((step) => step.flags & entryFlags.isCleanup && isOpenFailure(step));
+  const owed = dropped.find(isOwed);
   if (owed)
     return refusal(
       `the cleanup step ${quoted(owed)} has failed: retry without fromStep to finish it, or with force to drop it`,
@@ -123,20 +137,22 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   );
 }
 
-/** A child may have done a part of its work in any state. */
-const hasEffects = (step: StepEntry) => hasWorked(step) || step.kind === entryKind.child;
-
 /**
  * Returns why a retry needs `repeat` to drop the task's last steps, or null. Only the cleanup steps of a
- * finished task count as having undone the work before them.
+ * finished task count as having undone the work before them, and not that of a child which has not completed.
  */
 export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boolean) {
-  const cleanup = dropped.filter(({ flags }) => flags & entryFlags.isCleanup);
+  const cleanup = dropped.filter(isCleanup);
   const isUndone = hasFinished && cleanup.every(({ state }) => state === entryState.completed);
   const undoneUpTo = isUndone ? (cleanup.at(-1)?.sequence ?? 0) : 0;
-  const work = dropped.find((step) => step.sequence > undoneUpTo && hasEffects(step));
+  const work = dropped.find((step) =>
+    hasWorked(step) ? step.sequence > undoneUpTo : step.kind === entryKind.child,
+  );
   if (!work) return null;
-  const cause = hasFinished ? "no cleanup step has undone it" : "the task is still in progress";
+  const ownCause = hasWorked(work)
+    ? "no cleanup step has undone it"
+    : "its child may have left work that was not undone, or a failed cleanup that a retry of the child finishes";
+  const cause = hasFinished ? ownCause : "the task is still in progress";
   const text = `the step ${quoted(work)} would take effect a second time, and ${cause}: retry with repeat if that is intended`;
   return new QueueError("precondition_failed", text, { field: "repeat" });
 }

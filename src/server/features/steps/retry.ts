@@ -28,11 +28,14 @@ import {
   stepFlagsOf,
   stepNumberOf,
   unretriableFlags,
+  unsettledFlags,
   withoutEnding,
 } from "./column.ts";
 import {
   checkDropping,
   checkRepeating,
+  isCleanup,
+  isOwed,
   keptKeysOf,
   parentHasActed,
   quoted,
@@ -75,7 +78,7 @@ export interface RetryOptions {
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
   if (flags & stepFlags.isAbandoned) return parentHasActed;
   if (flags !== 0 && hasCompensated(state, task))
-    return taskHasActed(directoryOf(state, task).find(isStepAt));
+    return taskHasActed(directoryOf(state, task).select(isStepAt));
   const heldBy = holderIdOf(state, task);
   if (heldBy !== null) {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
@@ -104,8 +107,27 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   const { isForced } = options;
   if (isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
     return retryKeepingSteps(state, task, isForced) ?? reopenAll(state, task);
+  if (current !== taskState.completed && owesOnlyCleanup(state, task))
+    return retryKeepingSteps(state, task, isForced) ?? continueCleanup(state, task);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, options);
   return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset), isForced);
+}
+
+/** Returns whether a cleanup step has failed in a task whose work must not continue. */
+function owesOnlyCleanup(state: State, task: TaskPlace): boolean {
+  const { block, offset } = task;
+  const isOver = stepFlagsOf(block, offset) & unretriableFlags || hasCompensated(state, task);
+  return Boolean(isOver) && new TaskSteps(state, block, offset).select(isStepAt).some(isOwed);
+}
+
+/** Lets only the cleanup steps of a retried task run. Unless it was in a cleanup, it then ends as canceled. */
+function continueCleanup(state: State, { block, offset }: TaskPlace): null {
+  const { endsCanceled, isEndConfirmed, isRetried, hasChildren } = stepFlags;
+  const flags = stepFlagsOf(block, offset) & ~unsettledFlags;
+  const ending = flags & endingFlags || endsCanceled;
+  setStepColumns(state, block, offset, flags | ending | isEndConfirmed | isRetried);
+  if (flags & hasChildren) addToBacklog(state, "align", block, offset);
+  return null;
 }
 
 /** Hides the steps from `retryTasks`, which would refuse the task, or drop all of a completed one. */
@@ -149,7 +171,9 @@ function reopenAll(state: State, { block, offset }: TaskPlace): null {
 function logDropped({ state, block, offset }: TaskSteps, dropped: readonly StepEntry[]): void {
   const last = dropped.slice(-loggedStepsMax);
   const lines = new ByteWriter(256);
-  lines.utf8(`retried from the step ${quoted(dropped[0] as StepEntry)}`);
+  lines.utf8(
+    `retried from the step ${quoted(dropped[0] as StepEntry)}; dropped steps: ${dropped.length}`,
+  );
   for (const step of last) {
     const time = step.finishedMs > 0 ? ` at ${formatTime(state.wall.of(step.finishedMs))}` : "";
     lines.utf8(`dropped the step ${quoted(step)}: ${stepStates[step.state]}${time}`);
@@ -200,6 +224,9 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
       returned.push([{ ...step }, steps.wholeValue(step) ?? noBytes]);
     return false;
   });
+  // Nothing is left to undo, so a cancel before the next start must not compensate again.
+  if (!options.repeats && dropped.some(isCleanup) && !steps.some(isStepAt))
+    steps.flags &= ~(stepFlags.isOpened | stepFlags.hasSteps);
   logDropped(steps, dropped);
   if (keptKeys) steps.countRestart(steps.restarts, keptKeys);
   for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {

@@ -258,6 +258,7 @@ export class TaskSteps extends StepDirectory {
     this.flags &= ~stepFlags.isRetried;
     this.nextGeneration();
     const isCleaningUp = (this.flags & stepFlags.isEndConfirmed) !== 0;
+    const endingAt = this.find(isEndingEntry)?.sequence ?? 0;
     this.update(anyEntry, (entry) => {
       const { kind, flags } = entry;
       if (kind === entryKind.ending) return isCleaningUp;
@@ -265,6 +266,8 @@ export class TaskSteps extends StepDirectory {
       // If the retry continues a cleanup, the other steps stay refused.
       const isOpen =
         (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));
+      // The step is the handler's, so the hook alone would not reach it.
+      if (isOpen && entry.sequence < endingAt) this.flags &= ~stepFlags.isUnwound;
       if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
       return !isOpen || this.reopen(entry);
     });

@@ -83,7 +83,7 @@ test("the log names the steps that a retry has dropped", async (t) => {
   assert.deepEqual(
     lines.map(({ text }) => text.replace(/ at \d{4}-\S+Z$/u, "")),
     [
-      'retried from the step "charge"',
+      'retried from the step "charge"; dropped steps: 4',
       'dropped the step "charge": completed',
       'dropped the step "pack": completed',
       'dropped the step "ship": failed',
@@ -182,7 +182,7 @@ const childOf = (name: string, handler: (step: Step) => Promise<unknown>) =>
 async function refundOnError(
   step: Pick<Step, "cleanup">,
   work: Promise<unknown>,
-  refund = succeed,
+  refund: () => unknown = succeed,
 ) {
   try {
     await work;
@@ -295,6 +295,75 @@ test("a retry from a step does not drop a refund that is still owed", async (t) 
     client.tasks.retry(handle.id, { fromStep: "charge" }),
     /"refund" has failed/u,
   );
+});
+
+/** Returns a saga whose shipment and refund fail until `repair` is called. */
+function brokenSaga() {
+  const effects: string[] = [];
+  let isDown = true;
+  const call = (name: string) => () => (isDown ? fail() : effects.push(name));
+  async function saga(step: Step) {
+    await step.run("charge", () => effects.push("charge"));
+    await refundOnError(step, step.run("ship", call("ship")), call("refund"));
+  }
+  const repair = () => {
+    isDown = false;
+  };
+  return { effects, saga, call, repair };
+}
+
+test("a child's failed refund is finished, not dropped, after its parent has compensated", async (t) => {
+  const { effects, saga, repair } = brokenSaga();
+  const pay = childOf("pay", saga);
+  const { handle, advance, client } = await startTask(
+    t,
+    ({ step }) => refundOnError(step, step.invoke(pay, {}, { name: "pay" })),
+    { others: [pay] },
+  );
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), { field: "repeat" });
+  const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
+  for (const state of ["failed", "canceled"]) {
+    await client.tasks.retry(childId);
+    await advance("1m");
+    assert.equal((await client.tasks.get(childId)).state, state);
+    repair();
+  }
+  assert.deepEqual(effects, ["charge", "refund"]);
+  await assert.rejects(client.tasks.retry(childId), refused);
+  assert.equal((await handle.get()).state, "failed");
+});
+
+for (const hook of ["succeeded", "failed"]) {
+  test(`a retry finishes a failed refund after the task's hook has ${hook}`, async (t) => {
+    const { effects, saga, call, repair } = brokenSaga();
+    const alert = hook === "failed" ? call("alert") : succeed;
+    const { handle, advance, client } = await startTask(t, ({ step }) => saga(step), {
+      config: { onFailure: (_, { step }) => step.run("alert", alert) },
+    });
+    await advance("1m");
+    repair();
+    await client.tasks.retry(handle.id);
+    await advance("1m");
+    await assert.rejects(client.tasks.retry(handle.id), /with the steps .*"refund"/u);
+    await client.tasks.retry(handle.id, { fromStep: "charge" });
+    await advance("1m");
+    assert.equal(effects.filter((one) => one !== "alert").join(), "charge,refund,charge,ship");
+  });
+}
+
+test("a restarted order that is canceled before it starts is not refunded again", async (t) => {
+  let refunds = 0;
+  const { handle, advance, client } = await startTask(t, ({ step }) =>
+    refundOnError(step, step.run("charge", fail), () => refunds++),
+  );
+  await advance("1m");
+  await client.queues.pause("job");
+  await client.tasks.retry(handle.id, { fromStep: "charge" });
+  await handle.cancel();
+  await client.queues.resume("job");
+  await advance("1m");
+  assert.deepEqual([(await handle.get()).state, refunds], ["canceled", 1]);
 });
 
 test("a step that has completed beside the failed one keeps its key", async (t) => {
