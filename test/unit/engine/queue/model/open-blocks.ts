@@ -55,9 +55,13 @@ export class ModelOpenBlocks {
     const list = this.lists.get(`${block.queue.id} ${priority}`);
     const place = placeOf(task);
     if (!list || place === null) return;
-    const isWith = (other: ModelTask) =>
-      other !== task && other.priority === priority && placeOf(other) === place;
-    if (!block.tasks.some(isWith)) list.last = list.block === block ? place : "";
+    // The keys of tasks that become ready together enter in the order of the block, not of the command.
+    const together = block.tasks
+      .filter((one) => one.priority === priority && one.order === task.order)
+      .flatMap((one) => placeOf(one) ?? []);
+    const isNew = together.indexOf(place) === together.lastIndexOf(place);
+    const hasJoined = task.offset === block.tasks.length - 1 && !isNew;
+    if (!hasJoined) list.last = list.block === block ? ([...new Set(together)].at(-1) ?? "") : "";
   }
 
   /** Called before a task regains its former `order`. New tasks do not join one that all had left. */
