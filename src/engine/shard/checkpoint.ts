@@ -84,9 +84,8 @@ export function putCheckpoint(
   state.dirtyQueues.clear();
   for (const tenant of state.dirtyTenants) {
     tenant.dirty = false;
-    const cursor = Buffer.alloc(4);
-    cursor.writeUInt32BE(tenant.cursor);
-    batch.put(keyBytes(prefixes.tenant + tenant.name), cursor);
+    const row = keyBytes(tenant.cursors.map(u32String).join(""));
+    batch.put(keyBytes(prefixes.tenant + tenant.name), row);
   }
   state.dirtyTenants.clear();
   state.stored.save((key, row) => (row ? batch.put(keyBytes(key), row) : batch.del(keyBytes(key))));
@@ -144,11 +143,15 @@ export function encodeQueue(queue: Queue): Buffer {
     out.u8(queueRowFields.lastAdoption);
     out.sized(keyBytes(u48String(queue.lastAdoption)));
   }
+  if (queue.turns !== null) {
+    out.u8(queueRowFields.turns);
+    out.sized(keyBytes(queue.turns.map(u48String).join("")));
+  }
   return out.finish();
 }
 
 /** Optional fields after the counts in a queue row. */
-const queueRowFields = { settings: 1, index: 2, lastAdoption: 3 } as const;
+const queueRowFields = { settings: 1, index: 2, lastAdoption: 3, turns: 4 } as const;
 
 /**
  * Loads the counters, queues, tenant cursors and the modules' in-memory state. The backlog stays on
@@ -177,7 +180,8 @@ export async function readState(
     state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value));
   });
   await forEachRow(kv, prefixes.tenant, (key, value) => {
-    state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
+    const { cursors } = state.tenant(key.toString("latin1", 1));
+    for (let i = 0; i < value.length / 4; i++) cursors[i] = value.readUInt32BE(4 * i);
   });
   await forEachRow(kv, prefixes.storedBytes, (key, value) => {
     state.stored.load(key.toString("latin1"), value);
@@ -212,6 +216,8 @@ export function decodeQueue(state: State, id: number, row: Buffer): Queue {
     else if (field === queueRowFields.index) queue.index = state.index?.open(queue, value) ?? null;
     else if (field === queueRowFields.lastAdoption)
       queue.lastAdoption = new ByteReader(value).u48();
+    else if (field === queueRowFields.turns)
+      queue.turns = Array.from({ length: value.length / 6 }, (_, i) => value.readUIntBE(6 * i, 6));
     else throw new UnsupportedFormatError(`queue with field ${field}`);
   }
   return queue;

@@ -1,6 +1,7 @@
 /**
  * claim: chooses the tasks that a worker gets. Higher priorities come first. Within a priority the
- * queues are served in round robin, continuing after the one served last. Each queue is FIFO.
+ * queues are served in round robin. Each queue is FIFO. Named queues have their own turns, because
+ * with one position for all, a worker of other queues would keep moving it.
  *
  * A claim is first planned from what is in memory, which changes nothing. If rows are missing, the
  * plan lists them. Only a complete plan is executed.
@@ -73,6 +74,7 @@ function planClaim(state: State, command: ClaimCommand): ClaimPlan {
     hasSuspect: false,
     suspectQueue: null,
     last: null,
+    rounds: [],
     limited: null,
   };
   const tenant = state.tenants.get(command.tenant);
@@ -80,13 +82,17 @@ function planClaim(state: State, command: ClaimCommand): ClaimPlan {
   for (let priority = 9; priority >= 0 && plan.left > 0 && !plan.full; priority--) {
     const queues = candidates(tenant, plan, priority);
     if (queues.length === 0) continue;
-    const first = rotated(queues, tenant.cursor, command.count);
+    const start = command.queues ? 0 : positionOf(queues, (tenant.cursors[priority] as number) + 1);
+    const before = plan.picks.length;
+    const first = rotated(queues, start, command.count);
     takeRoundRobin(state, plan, first, priority);
     if (first.length < queues.length && wantsMore(plan)) {
-      const others = rotated(queues, tenant.cursor, queues.length).slice(first.length);
+      const others = rotated(queues, start, queues.length).slice(first.length);
       takeFromOthers(state, plan, others, priority);
     }
     if (plan.prefetch.length > 0) return plan;
+    if (queues.length > 1 && plan.picks.length > before)
+      plan.rounds.push({ priority, queues, last: lastInTurn(plan, before, queues, start) });
     if (plan.limited?.needsKeys) break;
   }
   // The worker starts tasks in the order of the response, so limited ones get its free slots.
@@ -113,6 +119,24 @@ export function hasBacklog(state: State, { tenant: name, queues, count }: ClaimC
   return ready >= count;
 }
 
+const turnOf = ({ turns }: Queue, priority: number) => turns?.[priority] ?? 0;
+
+/**
+ * Returns the queue that was served last. If one got nothing after another was served, which may have
+ * taken its permit, returns the queue before it, so that it goes first next time.
+ * @param firstPick - the index of the first pick from these queues
+ */
+function lastInTurn(plan: ClaimPlan, firstPick: number, queues: readonly Queue[], start: number) {
+  const served = new Set(plan.picks.slice(firstPick).map(({ block }) => block.queue));
+  let previous: Queue | null = null;
+  for (let i = 0; i < queues.length; i++) {
+    const queue = queues[(start + i) % queues.length] as Queue;
+    if (served.has(queue)) previous = queue;
+    else if (previous) return previous;
+  }
+  return plan.last as Queue;
+}
+
 function wantsMore(plan: ClaimPlan): boolean {
   return plan.left > 0 && !plan.full && plan.prefetch.length === 0 && !plan.limited?.needsKeys;
 }
@@ -121,7 +145,7 @@ function startRank({ block }: ClaimPick): number {
   return block.queue.isLimited ? 0 : 1;
 }
 
-/** Returns the queues to take from, sorted by id. */
+/** Returns the queues to take from: named ones by turn, and otherwise by id. */
 function candidates(tenant: Tenant, plan: ClaimPlan, priority: number): readonly Queue[] {
   const { queues } = plan.command;
   if (queues === null) {
@@ -135,7 +159,7 @@ function candidates(tenant: Tenant, plan: ClaimPlan, priority: number): readonly
     if (queue && !queue.paused && (queue.open[priority] as number) > 0) found.push(queue);
   }
   if (found.length < 2) return found;
-  found.sort((a, b) => a.id - b.id);
+  found.sort((a, b) => turnOf(a, priority) - turnOf(b, priority) || a.id - b.id);
   const distinct = found.filter((queue, i) => queue !== found[i - 1]);
   return startable(plan, distinct);
 }
@@ -164,9 +188,8 @@ function walkerOf(state: State, plan: ClaimPlan, queue: Queue, priority: number)
   return plan.slotsLeft < plan.command.count && queue.isLimited ? intoFreeSlots(walker) : walker;
 }
 
-/** Returns the first queues in round-robin order, which starts after the cursor. */
-function rotated(queues: readonly Queue[], cursor: number, max: number): Queue[] {
-  const start = positionOf(queues, cursor + 1);
+/** Returns the first queues in round-robin order, from the index `start`. */
+function rotated(queues: readonly Queue[], start: number, max: number): Queue[] {
   const after = queues.slice(start, start + max);
   return after.length < max ? after.concat(queues.slice(0, Math.min(start, max))) : after;
 }
@@ -205,14 +228,27 @@ export function claim(state: State, plan: ClaimPlan, leaseToken: number): ClaimR
   const grants: ClaimedTasks[] = [];
   for (const pick of plan.picks) grants.push(lease(state, plan, pick, leaseToken));
   plan.limited?.commit();
-  const { last } = plan;
-  if (last && last.tenant.cursor !== last.id && command.queues?.length !== 1) {
-    last.tenant.cursor = last.id;
-    state.touchTenant(last.tenant);
-  }
+  advanceRoundRobins(state, plan);
   if (plan.suspectQueue)
     return { kind: "claimed", grants, count: 0, suspectQueue: plan.suspectQueue.name };
   return { kind: "claimed", grants, count: command.count - plan.left };
+}
+
+function advanceRoundRobins(state: State, { command, rounds }: ClaimPlan): void {
+  for (const { priority, queues, last } of rounds) {
+    if (command.queues === null) {
+      last.tenant.cursors[priority] = last.id;
+      state.touchTenant(last.tenant);
+      continue;
+    }
+    let turn = queues.reduce((max, queue) => Math.max(max, turnOf(queue, priority)), 0);
+    for (const queue of queues) {
+      queue.turns ??= new Array<number>(10).fill(0);
+      queue.turns[priority] = ++turn;
+      state.touchQueue(queue);
+      if (queue === last) break;
+    }
+  }
 }
 
 /** Returns the lease length that the worker requested, else the task's, else the queue's. */

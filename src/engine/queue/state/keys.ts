@@ -7,7 +7,7 @@
  * | L      | log index u64                               | term, type, entry (log-store.ts)     |
  * | M      | name                                        | applied index, counters and the like |
  * | Q      | queue id u32                                | tenant, name, paused, counts         |
- * | T      | tenant name                                 | round-robin cursor of its claims     |
+ * | T      | tenant name                                 | round-robin cursors of its claims    |
  * | R      | block key (14 bytes)                        | the block (block-codec.ts)           |
  * | ~      | block key                                   | its task records (payloads)          |
  * | #      | a version 8 id, its last four bytes first   | block key, offset u8 (id-index.ts)   |

@@ -16,10 +16,8 @@ export class Tenant {
   readonly names = new QueueNames(this.queues);
   /** By priority, the queues from which tasks can be claimed, sorted by id. */
   readonly claimable: Queue[][] = Array.from({ length: 10 }, () => []);
-  /**
-   * The id of the queue that a multi-queue claim served last. The round robin continues after it.
-   */
-  cursor = 0;
+  /** By priority, the id of the queue that a claim for any queue served last. The next continues after it. */
+  readonly cursors = new Array<number>(10).fill(0);
   /** Whether any of its queues has settings, or had some since the process started. */
   hasSettings = false;
   /** Whether one of its queues has had settings with which a cancel may remove its task. */
@@ -99,6 +97,11 @@ export class Queue {
   awaitsPositions = false;
   /** The shard's sequence number when that last began; 0 = never. */
   lastAdoption = 0;
+  /**
+   * By priority, its place in the round robins of claims that name several queues. The lowest goes first.
+   * Null until it has competed.
+   */
+  turns: number[] | null = null;
   /**
    * By priority, the number of ready tasks; `noReady` if there are none. Use `setReady` to change
    * it.
@@ -296,7 +299,7 @@ export class Queue {
 }
 
 /** The memory of a tenant without its queues. */
-export const tenantBytes = 900;
+export const tenantBytes = 1000;
 
 /** Returns the memory of a queue, including its counts, its activity and the end of a pause. */
 export function queueBytes(name: string, settings: QueueSettings | null = null): number {

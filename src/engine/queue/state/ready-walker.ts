@@ -39,6 +39,8 @@ export interface ClaimPlan {
   suspectQueue: Queue | null;
   /** The queue that was served last. */
   last: Queue | null;
+  /** The priorities at which several queues have competed, with the queues and the one after which the next claim continues. */
+  readonly rounds: { priority: number; queues: readonly Queue[]; last: Queue }[];
   /** The limiters' part of the plan; null if no queue so far has a limiter. */
   limited: LimitedPlan | null;
 }

@@ -553,7 +553,7 @@ export class State {
     if (queue.tenant.queues.size === 0) this.dropTenant(queue.tenant);
   }
 
-  /** Its cursor no longer matters, because any new queue gets a higher id. */
+  /** Its cursors no longer matter, because any new queue gets a higher id. */
   private dropTenant(tenant: Tenant): void {
     this.tenants.delete(tenant.name);
     this.dirtyTenants.delete(tenant);

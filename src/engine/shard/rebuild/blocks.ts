@@ -180,7 +180,7 @@ class BlocksRebuild {
       this.report.maxQueueId = Math.max(this.report.maxQueueId, queue.id);
     });
     await forEachRow(this.source, prefixes.tenant, (key, value) => {
-      if (value.length === 4) this.writer.put(key, value);
+      if (value.length === 40) this.writer.put(key, value);
     });
     this.report.queues = this.queues.size;
     const { keyQueues } = this;

@@ -180,9 +180,10 @@ class Pair {
       const got = engine.counts(queue.tenant, queue.name);
       assert.deepEqual(got, { ready, delayed, leased, failed, ended }, queue.name);
     }
-    for (const [tenant, cursor] of model.cursors) {
-      assert.equal(engine.state.tenants.get(tenant)?.cursor, cursor, "the turn of the queues");
-    }
+    for (const [tenant, cursors] of model.cursors)
+      assert.deepEqual(engine.state.tenants.get(tenant)?.cursors, cursors, "the cursors");
+    for (const { tenant, name, turns = null } of model.queues)
+      assert.deepEqual(engine.state.findQueue(tenant, name)?.turns ?? null, turns, "the turns");
   }
 }
 
@@ -291,4 +292,15 @@ it("counts a retried task that its schedule has already seen finish", async () =
     retryFirst,
     runOnce,
   ]);
+});
+
+it("groups the tasks of an open block that were nacked in reverse order", async () => {
+  const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;
+  const all = [
+    { ...step, action: 0, a: 156, b: 1, d: 102 },
+    { ...step, action: 9, c: 1 },
+    { ...step, action: 18, b: 9, c: 99, d: 1 },
+    { ...step, action: 0, b: 41, c: 5 },
+  ];
+  await new Pair(plenty).runScenario(all.map(withOpenBlocks));
 });

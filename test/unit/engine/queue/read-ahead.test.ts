@@ -59,7 +59,9 @@ function stateHash(engine: Engine): string {
     const { name, paused, ready, delayed, leased, failed, ended } = queue ?? {};
     const tenant = queue?.tenant;
     const row = { id, name, paused, ready, delayed, leased, failed, ended };
-    hash.update(JSON.stringify({ ...row, tenant: tenant?.name, cursor: tenant?.cursor }));
+    hash.update(
+      JSON.stringify({ ...row, tenant: tenant?.name, turns: [queue?.turns, tenant?.cursors] }),
+    );
   }
   const open = new ByteWriter(64);
   state.openBlocks.encode(open);

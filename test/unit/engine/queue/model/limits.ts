@@ -426,19 +426,21 @@ export class ModelLimits {
 
   /**
    * Yields the groups of queues that a claim takes from until it is full. Within a priority, the
-   * queues with unblocked tasks are ordered by id, starting after the queue that was served last.
+   * queues with unblocked tasks are ordered by turn if they are named, and else by id, starting after
+   * the queue that was served last.
    */
   *inRoundRobin(wanted: () => ModelQueue[], op: Of<"claim">, left: Left) {
-    const cursor = this.model.cursors.get(op.tenant) ?? 0;
     for (let priority = 9; priority >= 0; priority--) {
       const some = wanted().filter(({ id }) => this.turns.has(`${id} ${priority}`));
+      const cursor = op.queues ? 0 : (this.model.cursors.get(op.tenant)?.[priority] ?? 0);
+      if (op.queues) some.sort((a, b) => (a.turns?.[priority] ?? 0) - (b.turns?.[priority] ?? 0));
       const after = some.filter((queue) => queue.id > cursor);
       const all = [...after, ...some.filter((queue) => queue.id <= cursor)];
       const size = after.length >= op.count ? op.count : after.length + op.count;
-      yield [priority, all.slice(0, size)] as const;
+      yield [priority, all.slice(0, size), all] as const;
       for (const queue of all.slice(size)) {
         const isUsedUp = this.allPools(queue).some((pool) => left.get(pool)?.lacking);
-        if (!isUsedUp) yield [priority, [queue] as ModelQueue[]] as const;
+        if (!isUsedUp) yield [priority, [queue] as ModelQueue[], all] as const;
       }
     }
   }

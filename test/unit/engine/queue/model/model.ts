@@ -84,7 +84,7 @@ export class Model {
   readonly elections = new ElectionModel();
   private named = 0;
   private readonly closed = new ClosedQueues();
-  readonly cursors = new Map<string, number>();
+  readonly cursors = new Map<string, number[]>();
   /** The number of create commands so far, which numbers new blocks. */
   created = 0;
   /** Orders tasks that became ready at the same time. */
@@ -418,14 +418,14 @@ export class Model {
     const taken: ModelTask[] = [];
     let bytes = 0;
     let full = false;
-    let last: ModelQueue | null = null;
+    const rounds = new Map<number, readonly ModelQueue[]>();
     const { freeSlots = op.count } = op;
     const needsSlot = (queue: ModelQueue) => freeSlots < op.count && this.limits.isLimited(queue);
     const slotted = () => taken.filter(({ block }) => needsSlot(block.queue));
     const slotsFor = (queue: ModelQueue) =>
       needsSlot(queue) ? freeSlots - slotted().length : op.count;
     const startable = () => wanted.filter((queue) => slotsFor(queue) > 0);
-    for (const [priority, queues] of this.limits.inRoundRobin(startable, op, left)) {
+    for (const [priority, queues, all] of this.limits.inRoundRobin(startable, op, left)) {
       if (taken.length === op.count || full) break;
       let walks = queues.map((queue) => ({ queue, ...this.limits.walk(queue, priority, left) }));
       while (walks.length > 0 && taken.length < op.count && !full) {
@@ -448,7 +448,7 @@ export class Model {
             }
             bytes += size;
             taken.push(task);
-            last = task.block.queue;
+            if (all.length > 1) rounds.set(priority, all);
             readyTasks.take(task);
           }
           if (share === 0) going.push(readyTasks);
@@ -456,10 +456,34 @@ export class Model {
         walks = going;
       }
     }
-    if (last && names?.length !== 1) this.cursors.set(op.tenant, last.id);
+    for (const [priority, all] of rounds) this.endRound(op, priority, all, taken);
     const grants = leaseTasks(this, op, [...new Set([...slotted(), ...taken])], token);
     this.limits.claimed(taken, left);
     return { kind: "claimed", grants };
+  }
+
+  /** The round robin continues at a queue that got nothing after another was served, or else after the last. */
+  private endRound(
+    op: Of<"claim">,
+    priority: number,
+    all: readonly ModelQueue[],
+    taken: ModelTask[],
+  ) {
+    const served = taken
+      .filter((task) => task.priority === priority)
+      .map(({ block }) => block.queue);
+    const precedesGap = (queue: ModelQueue, i: number) =>
+      served.includes(queue) && !served.includes(all[i + 1] ?? queue);
+    const last = all.find(precedesGap) ?? (served.at(-1) as ModelQueue);
+    const zeros = new Array<number>(10).fill(0);
+    if (op.queues === null) {
+      this.cursors.set(op.tenant, (this.cursors.get(op.tenant) ?? zeros).with(priority, last.id));
+      return;
+    }
+    for (const queue of all.slice(0, all.indexOf(last) + 1)) {
+      const next = 1 + Math.max(...all.map(({ turns }) => turns?.[priority] ?? 0));
+      queue.turns = (queue.turns ?? zeros).with(priority, next);
+    }
   }
 
   hasPlainPlace({ block, priority }: ModelTask): boolean {

@@ -73,6 +73,8 @@ export interface ModelQueue {
   paused: boolean;
   /** When the pause ends; 0 = no end is set. */
   pausedUntil: number;
+  /** By priority, its place in the round robin of named queues. */
+  turns?: number[];
   settings: QueueSettings | null;
 }
 
