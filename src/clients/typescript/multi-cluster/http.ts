@@ -59,7 +59,6 @@ export class ClusterRouter {
   private readonly timeoutMs: number;
   /** The cluster of each task that this client has seen, least recently seen first. */
   private readonly locations = new Map<string, HttpMember>();
-  private rotation: number | undefined;
 
   /** @param clusters - by name, a function that takes the second argument of `HttpRequester` */
   constructor(
@@ -169,7 +168,7 @@ export class ClusterRouter {
   }
 
   /**
-   * Returns the responsive clusters, rotated by one on each call. Waits while there is none.
+   * Returns the responsive clusters, starting with a random one. Waits while there is none.
    * @throws QuorumQError timeout, or the signal's reason
    */
   private async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
@@ -178,8 +177,8 @@ export class ClusterRouter {
       const states = await Promise.all(among.map((member) => member.isUp()));
       const up = among.filter((_, i) => states[i]);
       if (up.length > 0) {
-        this.rotation ??= Math.floor(random.unit() * this.members.length);
-        const first = this.rotation++ % up.length;
+        // With a round robin, alternating claims for two queues could each keep to one cluster.
+        const first = Math.floor(random.unit() * up.length);
         return [...up.slice(first), ...up.slice(0, first)];
       }
       const pauseMs = backoffMs(Math.min(round, 2), random);

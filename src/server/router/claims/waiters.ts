@@ -57,7 +57,7 @@ export interface WaiterDeps {
   reportSurplus(shard: Shard, queue: WorkQueue): void;
 }
 
-/** If both local and remote shards have work, each kind gets at least one in this many claims. */
+/** If both local and remote shards have work, each kind gets at least about one in this many claims. */
 const fixedShareEvery = 16;
 /** Other claims go to the remote shard while it has more than this many times as many ready tasks. */
 const remoteBacklogFactor = 4;
@@ -70,7 +70,24 @@ const maxRetries = 8;
  * that a new leader has started to serve, or that a connection is back.
  */
 const backoffMs = 50;
-const goldenRatio = 0.618_033_988_749_895;
+
+/**
+ * Numbers from 0 to 1 that step by an irrational amount. They are spread evenly also for a worker that
+ * gets only every nth of them, whereas a shared round robin could give it the same choice each time.
+ */
+class EvenDraws {
+  private readonly step: number;
+  private position = 0;
+
+  constructor(step: number) {
+    this.step = step;
+  }
+
+  next(): number {
+    this.position = (this.position + this.step) % 1;
+    return this.position;
+  }
+}
 
 export class Waiters implements WaiterOwner {
   readonly demand: ClaimDemand;
@@ -84,12 +101,9 @@ export class Waiters implements WaiterOwner {
   /** The error for claims that would have to wait, once the node is stopping. */
   private stopped: QueueError | null = null;
   private order = 0;
-  /** The positions of the round robins over the shards of other leaders, and of this node. */
-  private readonly nextShard = [0, 0];
-  /** Counts the claims that had both a local and a remote candidate. */
-  private choices = 0;
-  /** The position of the next claim among all keys, in [0, 1). */
-  private keyPosition = 0;
+  private readonly shardDraws = new EvenDraws(Math.SQRT2);
+  private readonly shareDraws = new EvenDraws(Math.sqrt(3));
+  private readonly keyDraws = new EvenDraws((1 + Math.sqrt(5)) / 2);
 
   constructor(deps: WaiterDeps) {
     this.deps = deps;
@@ -178,37 +192,28 @@ export class Waiters implements WaiterOwner {
 
   /**
    * Finds a queue with ready tasks that no claim in flight will take. The highest priority wins.
-   * Ties go to shards that this node leads, and then by round robin.
+   * Ties go to shards that this node leads, and are spread evenly among them.
    */
   private findWork(request: ClaimRequest, evenIfReserved: boolean): Candidate | null {
-    let local: Candidate | null = null;
-    let remote: Candidate | null = null;
-    let keyed: Candidate[] | null = null;
+    let best: Candidate[] | null = null;
     for (const source of this.deps.sources(request.tenant)) {
       if (request.shard !== undefined && request.shard !== source.id) continue;
       if (!evenIfReserved && this.backoffs.has(source)) continue;
-      const best: Candidate | null = source.leads ? local : remote;
       const found = this.findQueue(source, request, evenIfReserved);
       if (!found) continue;
-      if (found.queue.keyCount) {
-        keyed ??= [];
-        keyed.push(found);
-      }
-      if (best && !this.precedes(found, best)) continue;
-      if (source.leads) local = found;
-      else remote = found;
+      const priority: number = best?.[0]?.priority ?? -1;
+      if (!best || found.priority > priority) best = [found];
+      else if (found.priority === priority) best.push(found);
     }
-    const first = local && remote ? this.choose(local, remote) : (local ?? remote);
-    if (!first) return null;
-    this.nextShard[Number(first.source.leads)] = first.source.id + 1;
-    return keyed ? this.chooseByKeys(first, keyed) : first;
-  }
-
-  private precedes(a: Candidate, b: Candidate): boolean {
-    if (a.priority !== b.priority) return a.priority > b.priority;
-    const next = this.nextShard[Number(a.source.leads)] as number;
-    const turnOf = ({ id }: WorkSource) => (id < next ? id + constants.shards : id);
-    return turnOf(a.source) < turnOf(b.source);
+    if (!best || best.length === 1) return best?.[0] ?? null;
+    // The spread is even only over a fixed order.
+    best.sort((a, b) => a.source.id - b.source.id);
+    const draw = this.shardDraws.next();
+    const pick = (some: Candidate[]) => some[Math.floor(draw * some.length)];
+    const local = pick(best.filter(({ source }) => source.leads));
+    const remote = pick(best.filter(({ source }) => !source.leads));
+    const first = local && remote ? this.choose(local, remote) : ((local ?? remote) as Candidate);
+    return this.chooseByKeys(first, best);
   }
 
   /**
@@ -218,9 +223,7 @@ export class Waiters implements WaiterOwner {
    * kinds get a fixed share, so that no shard starves when all workers use one node.
    */
   private choose(local: Candidate, remote: Candidate): Candidate {
-    if (local.priority !== remote.priority)
-      return local.priority > remote.priority ? local : remote;
-    const turn = ++this.choices % fixedShareEvery;
+    const turn = Math.floor(this.shareDraws.next() * fixedShareEvery);
     if (turn === 0) return remote;
     if (turn === fixedShareEvery / 2) return local;
     return this.available(remote.queue) > remoteBacklogFactor * this.available(local.queue)
@@ -228,20 +231,13 @@ export class Waiters implements WaiterOwner {
       : local;
   }
 
-  /**
-   * Weights each shard by its number of active keys, because most tasks of a key are in one shard.
-   * Stepping by the golden ratio spreads the choices evenly.
-   */
-  private chooseByKeys(first: Candidate, keyed: readonly Candidate[]): Candidate {
-    const equal = keyed.filter(({ priority }) => priority === first.priority);
+  /** Weights each shard by its number of active keys, because most tasks of a key are in one shard. */
+  private chooseByKeys(first: Candidate, candidates: readonly Candidate[]): Candidate {
     // Tasks without a key count as one key.
-    if (!first.queue.keyCount) equal.push(first);
+    const equal = candidates.filter((one) => one === first || one.queue.keyCount);
     if (equal.length < 2) return first;
-    // The spread is even only over a fixed order.
-    equal.sort((a, b) => a.source.id - b.source.id);
     const sum = equal.reduce((all, { queue }) => all + (queue.keyCount || 1), 0);
-    this.keyPosition = (this.keyPosition + goldenRatio) % 1;
-    let left = this.keyPosition * sum;
+    let left = this.keyDraws.next() * sum;
     for (const found of equal) {
       left -= found.queue.keyCount || 1;
       if (left < 0) return found;

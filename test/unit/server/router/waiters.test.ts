@@ -156,13 +156,13 @@ describe("waiting claims", () => {
     h.shards[1].answer();
   });
 
-  test("use round robin over shards with equal work", () => {
+  test("are spread evenly over shards with equal work", () => {
     h.add(0, "q", 10);
     h.add(1, "q", 10);
-    for (let i = 0; i < 6; i++) h.claim();
+    for (let i = 0; i < 12; i++) h.claim();
     assert.deepEqual(
       h.shards.map(({ onTheWay }) => onTheWay.length),
-      [3, 3],
+      [6, 6],
     );
   });
 
@@ -190,7 +190,7 @@ describe("claims that find work on this node and on another", () => {
     other().leads = false;
   });
 
-  test("claim from this node, and every sixteenth from the other", () => {
+  test("claim from this node, and one in sixteen from the other", () => {
     h.add(0, "q", 200);
     h.add(1, "q", 200);
     for (let i = 0; i < 48; i++) h.claim();
@@ -207,11 +207,12 @@ describe("claims that find work on this node and on another", () => {
     assert.deepEqual([led().onTheWay.length, other().passedOn], [1, 3]);
   });
 
-  test("claim every sixteenth from this node, however large the other's backlog is", () => {
+  test("claim one in sixteen from this node, however large the other's backlog is", () => {
     h.add(0, "q", 10);
     h.add(1, "q", 200);
-    for (let i = 0; i < 48; i++) h.claim();
-    assert.deepEqual([led().onTheWay.length, other().passedOn], [3, 45]);
+    for (let i = 0; i < 96; i++) h.claim();
+    assert.equal(led().onTheWay.length + other().passedOn, 96);
+    assert.ok(Math.abs(led().onTheWay.length - 6) <= 1);
   });
 
   test("use round robin over all shards while tasks have keys", () => {
