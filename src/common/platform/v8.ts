@@ -32,6 +32,9 @@ function optimizeEarly(): void {
 }
 
 export function tuneEngine(): void {
+  // A small Buffer keeps its whole pool in memory. The memory bounds assume this size, but recent
+  // versions of Node.js use 64 KiB.
+  Buffer.poolSize = 8192;
   limitHeapGrowth();
   optimizeEarly();
 }

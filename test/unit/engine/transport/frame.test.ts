@@ -4,6 +4,7 @@ import fc from "fast-check";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
 import { constants, MiB } from "../../../../src/common/base/constants/index.ts";
 import { crc32c } from "../../../../src/common/base/crc32c.ts";
+import { tuneEngine } from "../../../../src/common/platform/v8.ts";
 import {
   FrameBatch,
   FrameDecoder,
@@ -99,6 +100,7 @@ test("later frames do not overwrite returned ones", () => {
 });
 
 test("a kept body holds at most twice its bytes in memory", () => {
+  tuneEngine();
   const frames: Frame[] = [];
   const small = encodeFrame(1, 1, Buffer.alloc(5_000));
   const large = encodeFrame(1, 1, Buffer.alloc(40_000));
