@@ -69,7 +69,13 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
 }
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
-export function hasCompensated(task: Task): boolean {
+export function hasCompensated(model: Model, task: Task): boolean {
+  const { steps } = stepsOf(task);
+  const isOwing = steps.some(({ cleanup, provisional }) => cleanup && provisional);
+  const isHandled = (step: TaskStep) =>
+    !step.cleanup && step.state === "failed" && !step.provisional;
+  if (isOwing && parentOf(model, task) && (task.ending?.isConfirmed || steps.some(isHandled)))
+    return true;
   const isOpen = (step: TaskStep) => step.provisional && step.hasCompensated;
   return task.isDecided || (!task.ending?.isConfirmed && stepsOf(task).steps.some(isOpen));
 }
@@ -98,7 +104,7 @@ function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task
     childState === "failed" ? model.option(child.fields, "failedRetentionSeconds") : 0;
   step.retainedUntil = Math.max(seconds && model.now + toMs(seconds), neededUntil(child));
   step.hasCompensated =
-    (childState === "failed" || child.state === "canceled") && hasCompensated(child);
+    (childState === "failed" || child.state === "canceled") && hasCompensated(model, child);
   const isFinal =
     (step.precedesCleanup && step.state === "failed") ||
     step.cancelReason === "handler" ||
@@ -175,6 +181,7 @@ export function reopenInParent(model: Model, child: Task): void {
   later(model, () => {
     const [parent, step] = parentOf(model, child) ?? [];
     if (!parent || !step?.provisional || isFinished(child)) return;
+    if (stepsOf(child).retriedForCleanupIn === model.step) return;
     if (refuses(parent, step) && !isFinished(parent)) return cancelForParent(model, child);
     reopen(model, step);
     restartHandler(model, parent);

@@ -97,7 +97,8 @@ function endCleanup(model: Model, task: Task): Expected {
   if (!ending) return { code: "invalid_argument" };
   const own = stepsOf(task);
   const hasWorked = own.steps.some(({ cleanup }) => !cleanup);
-  if (hasWorked) task.isDecided ||= ending.isConfirmed === true;
+  const isOwing = own.steps.some(({ cleanup, provisional }) => cleanup && provisional);
+  if (hasWorked) task.isDecided ||= ending.isConfirmed === true && !isOwing;
   else {
     own.steps = [];
     own.settle();
@@ -116,8 +117,10 @@ export function reopenFailures(model: Model, task: Task): void {
     own.settle();
   }
   const isOpen = (step: TaskStep) => step.provisional && !refuses(task, step);
-  if (own.steps.some((step) => isOpen(step) && own.beforeCleanup.includes(step)))
+  if (own.steps.some((step) => isOpen(step) && own.beforeCleanup.includes(step))) {
+    if (task.ending && own.isUnwound) task.ending.isFinal = true;
     own.isUnwound = false;
+  }
   own.drop((step) => step.state === "retrying" || (isOpen(step) && !reopen(model, step)));
   own.forgetHandler();
 }

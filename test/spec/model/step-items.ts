@@ -205,6 +205,7 @@ function load({ task, response: { steps: shown = [], ending: seen } }: ItemCall)
   const ending = state && {
     state,
     failureReason,
+    final: task.ending?.isFinal,
     unwound: own.isUnwound || undefined,
     interruptedBefore,
   };

@@ -71,7 +71,7 @@ interface Retry {
 function retryFinished(model: Model, task: Task, force = false): Expected {
   if (task.state === "deleted") return { code: "not_found" };
   if (!isFinished(task)) return { code: "precondition_failed" };
-  const isOver = (hasCompensated(task) || task.isAbandoned) && task.state !== "completed";
+  const isOver = (hasCompensated(model, task) || task.isAbandoned) && task.state !== "completed";
   if (!force && isOver && stepsOf(task).steps.some((step) => step.cleanup && step.provisional))
     return finishCleanup(model, task);
   if (!force || task.state === "completed") return rerunOne(model, task, force) ?? { id: task.id };
@@ -90,6 +90,8 @@ function finishCleanup(model: Model, task: Task): Expected {
   if (refusal) return refusal;
   Object.assign(task, { isDecided, isAbandoned });
   task.ending = { state: "canceled", failureReason: undefined, ...ending, isConfirmed: true };
+  task.ending.isFinal = true;
+  stepsOf(task).retriedForCleanupIn = model.step;
   const own = stepsOf(task);
   own.settle();
   reopenFailures(model, task);
@@ -177,8 +179,9 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   own.drop((step) => isReopened(step) && !reopen(model, step));
   for (const step of [...own.steps.filter((one) => one.provisional), ...dropped])
     abandon(model, step);
-  if (!repeat && own.steps.length === 0 && dropped.some((step) => step.cleanup))
-    own.isOpened = false;
+  const cleanup = dropped.filter((step) => step.cleanup);
+  const isClean = cleanup.length > 0 && cleanup.every(({ state }) => state === "completed");
+  if (!repeat && own.steps.length === 0 && isClean) own.isOpened = false;
   const returned = discardSignals ? [] : dropped.flatMap(({ taken }) => taken ?? []);
   own.unread = [...returned.map((one) => ({ ...one, signalId: undefined })), ...own.unread];
   own.unread.sort((a, b) => a.receivedAt - b.receivedAt);
@@ -247,7 +250,7 @@ export const steps: Feature = (model) => ({
     if (task.origin === "child" && task.ending && isEnding(task)) task.ending.isRevivable = false;
   },
 
-  excludes: (task) => hasCompensated(task) || task.isAbandoned === true,
+  excludes: (task) => hasCompensated(model, task) || task.isAbandoned === true,
 
   keeps: (task) => parentOf(model, task) !== undefined,
 

@@ -109,6 +109,8 @@ class TaskSteps {
   isOutdated = false;
   /** The `Model.step` in which a child in another shard has changed them, perhaps only after a delivery. */
   changedByChildIn = -1;
+  /** The `Model.step` of a retry that runs only its cleanup, and so does not concern its parent. */
+  retriedForCleanupIn = -1;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;

@@ -47,6 +47,8 @@ export interface Ending {
   canFail?: boolean;
   /** Whether the cleanup has had effects, so that a retry continues it. */
   isConfirmed?: boolean;
+  /** Whether a retry has reopened a cleanup step, after which the task must not complete. */
+  isFinal?: boolean;
   /** Whether only the task's workflow or parent has canceled it, and so may revive it. */
   isRevivable?: boolean | "unknown";
 }

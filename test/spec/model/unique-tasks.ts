@@ -116,7 +116,7 @@ export const uniqueTasks: Feature = (model) => {
 
     refusesRetry(task) {
       // These refusals outlast the holder, and so come first.
-      if (task.isSuperseded || hasCompensated(task) || task.isAbandoned) return undefined;
+      if (task.isSuperseded || hasCompensated(model, task) || task.isAbandoned) return undefined;
       return isHeldByOther(task) ? "idempotency_conflict" : undefined;
     },
 

@@ -98,7 +98,7 @@ export class Workflow {
     if (!isUnfinished(task) || isEnding(task)) return;
     cancel(this.model, task);
     if (task.ending) task.ending.isRevivable = isRevivable;
-    else member.isRevivable = isRevivable && !hasCompensated(task);
+    else member.isRevivable = isRevivable && !hasCompensated(this.model, task);
   }
 
   update(): void {

@@ -72,7 +72,7 @@ function extend(model: Model, workflow: Workflow, key: string, { tasks }: Extens
 function retry(model: Model, workflow: Workflow): void {
   const selected = workflow.members
     .map(({ task }) => task)
-    .filter((task) => isRetriable(task) && !hasCompensated(task));
+    .filter((task) => isRetriable(task) && !hasCompensated(model, task));
   const refused = workflow.refused(selected);
   for (const member of workflow.members) {
     if (selected.includes(member.task) && !refused.has(member)) startOver(model, member.task, null);
@@ -167,7 +167,7 @@ export const workflows: Feature = (model) => {
       const { workflow, member } = find(task) ?? {};
       if (!workflow || !member) return;
       const hasCleanedUp =
-        cause === "endCleanup" && task.state === "canceled" && !hasCompensated(task);
+        cause === "endCleanup" && task.state === "canceled" && !hasCompensated(model, task);
       member.isRevivable = hasCleanedUp && task.ending?.isRevivable === true;
       if (isUnfinished(task)) member.outcome = null;
       else member.outcome = isFinished(task) ? task.state : (member.outcome ?? "canceled");

@@ -110,7 +110,8 @@ def _is_undisturbed(execution: StepExecution) -> bool:
     """Whether a handler that has returned has done all its work, although its task was canceled."""
     # A handler without steps may have returned early, because it was aborted.
     may_have_stopped = not execution.log.used and execution.state.signal.was_noticed
-    return not execution.was_refused and not may_have_stopped
+    is_final = "final" in (execution.log.ending or {})
+    return not (execution.was_refused or may_have_stopped or is_final)
 
 
 def _has_unwound(execution: StepExecution, error: BaseException, had_seen_ending: bool) -> bool:

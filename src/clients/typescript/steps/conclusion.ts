@@ -40,7 +40,7 @@ export async function conclude(
     const { ending } = execution.log;
     // After a probe, only another execution can clean up.
     if (ending === null || execution.phase === "probing") return outcome;
-    if (isUndisturbed(execution, outcome)) return outcome;
+    if (!ending.final && isUndisturbed(execution, outcome)) return outcome;
     const { hasSeenEnding } = execution;
     const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
     if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);

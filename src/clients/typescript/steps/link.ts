@@ -41,6 +41,8 @@ export interface Ending {
   readonly state: "canceled" | "failed";
   /** Whether the handler has already seen the failure, and need not run again. */
   readonly unwound?: boolean;
+  /** Whether the work may have been undone, so that the task must not complete. */
+  readonly final?: boolean;
   /** Whether a handler with hooks has called a step, which may not be stored. */
   readonly hasSteps?: boolean;
   /** If a worker may have failed during a step: the order at which the task was canceled. */

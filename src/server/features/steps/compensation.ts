@@ -40,7 +40,10 @@ export function taskHasActed(steps: readonly StepEntry[]): QueueError {
     "precondition_failed",
     `the task or one of its children has already acted on the failure${how}: if that was a compensation of all its work, ` +
       `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ` +
-      "only if it has undone nothing, such as an alert, continue with force",
+      "only if it has undone nothing, such as an alert, continue with force" +
+      (steps.some(({ child }) => child)
+        ? "; a child's failed cleanup is finished by a retry of that child"
+        : ""),
   );
 }
 
@@ -82,10 +85,7 @@ function hasWorked({ kind, state, count }: StepEntry): boolean {
 
 const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
 
-export const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
-
-/** Returns whether the step is a compensation that a retry can still finish. */
-export const isOwed = (step: StepEntry) => isCleanup(step) && isOpenFailure(step);
+const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
 
 const isHandledFailure = (step: StepEntry) =>
   (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
@@ -112,7 +112,7 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   const { flags } = steps;
   const first = dropped[0] as StepEntry;
   if (flags & stepFlags.isAbandoned) return parentHasActed;
-  const owed = dropped.find(isOwed);
+  const owed = dropped.find((step) => isCleanup(step) && isOpenFailure(step));
   if (owed)
     return refusal(
       `the cleanup step ${quoted(owed)} has failed: retry without fromStep to finish it, or with force to drop it`,
@@ -137,14 +137,19 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   );
 }
 
+/** Returns whether the steps include cleanup steps, all of which have completed. */
+export function hasCleanedUp(steps: readonly StepEntry[]): boolean {
+  const cleanup = steps.filter(isCleanup);
+  return cleanup.length > 0 && cleanup.every(({ state }) => state === entryState.completed);
+}
+
 /**
  * Returns why a retry needs `repeat` to drop the task's last steps, or null. Only the cleanup steps of a
  * finished task count as having undone the work before them, and not that of a child which has not completed.
  */
 export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boolean) {
-  const cleanup = dropped.filter(isCleanup);
-  const isUndone = hasFinished && cleanup.every(({ state }) => state === entryState.completed);
-  const undoneUpTo = isUndone ? (cleanup.at(-1)?.sequence ?? 0) : 0;
+  const isUndone = hasFinished && hasCleanedUp(dropped);
+  const undoneUpTo = isUndone ? (dropped.findLast(isCleanup) as StepEntry).sequence : 0;
   const work = dropped.find((step) =>
     hasWorked(step) ? step.sequence > undoneUpTo : step.kind === entryKind.child,
   );
@@ -163,10 +168,10 @@ export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boole
  */
 export function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): string[] | null {
   const first = dropped[0] as StepEntry;
-  const hasCleanedUp = (steps.flags & stepFlags.isEndConfirmed) !== 0;
+  const isEndConfirmed = (steps.flags & stepFlags.isEndConfirmed) !== 0;
   const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
   const isUndone = (step: StepEntry) =>
-    isHandledFailure(step) && (hasCleanedUp || step.sequence < lastWork);
+    isHandledFailure(step) && (isEndConfirmed || step.sequence < lastWork);
   // A parallel step is stored when it ends, and so may merely seem to follow the first.
   const isRepeated = mayCompensate(steps, dropped)
     ? () => true
@@ -175,7 +180,7 @@ export function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): str
   const renewed = new Set(
     dropped.filter((step) => (hasWorked(step) && isRepeated(step)) || isUndone(step)),
   );
-  if (renewed.size === 0 && !hasCleanedUp) return null;
+  if (renewed.size === 0 && !isEndConfirmed) return null;
   const loops = [...renewed].filter(({ kind }) => kind === entryKind.loop);
   const isInLoop = (name: string) => loops.some((loop) => name.startsWith(`${loop.name}/`));
   const runs = steps.select(ofKind(entryKind.run));

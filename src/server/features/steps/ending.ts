@@ -30,9 +30,10 @@ import {
   entryFlags,
   entryKind,
   entryState,
-  hasFlag,
   isOpenFailureAt,
+  isOwedAt,
   isStepAt,
+  isWorkAt,
   type StepEntry,
   stateOf,
 } from "./entry.ts";
@@ -114,9 +115,7 @@ function endCleanup(steps: TaskSteps): null {
     const failure = value ? decodeWith(failureCodec, value) : plainFailure("");
     recordFailure(state, steps, "failed", failure);
   }
-  const isWork = (row: Buffer, at: number) =>
-    isStepAt(row, at) && !hasFlag(row, at, entryFlags.isCleanup);
-  if (!steps.some(isWork)) {
+  if (!steps.some(isWorkAt)) {
     // A retry starts such a task from the top, and it may then need another cleanup.
     if (steps.header.stepCount > 0) steps.countRestart();
     steps.update(
@@ -128,7 +127,8 @@ function endCleanup(steps: TaskSteps): null {
     );
     steps.nextGeneration();
     steps.flags = withoutEnding(flags);
-  } else if (flags & stepFlags.isEndConfirmed) steps.flags |= stepFlags.isDecided;
+  } else if (flags & stepFlags.isEndConfirmed && !steps.some(isOwedAt))
+    steps.flags |= stepFlags.isDecided;
   steps.commit();
   const operation = { ...operations.endCleanup, failureReason: reason };
   moveTask(state, operation, block, offset, isCanceled ? taskState.canceled : taskState.failed);

@@ -292,3 +292,11 @@ function hasText(row: Buffer, from: number, text: string): boolean {
   for (let i = text.length - 1; i >= 0; i--) if (row[from + i] !== text.charCodeAt(i)) return false;
   return true;
 }
+
+/** A step that is not part of a cleanup. */
+export const isWorkAt: EntryTest = (row, at) =>
+  isStepAt(row, at) && !hasFlag(row, at, entryFlags.isCleanup);
+
+/** A failed cleanup step that a retry can still finish. */
+export const isOwedAt: EntryTest = (row, at) =>
+  isOpenFailureAt(row, at) && hasFlag(row, at, entryFlags.isCleanup);

@@ -88,6 +88,7 @@ export function loadedJson(call: HttpCall, loaded: LoadedSteps): string {
   json += `,"ending":{"state":"${state}"`;
   if (flags & stepFlags.hasSteps) json += ',"hasSteps":true';
   if (flags & stepFlags.isUnwound) json += ',"unwound":true';
+  if (loaded.isEndingFinal) json += ',"final":true';
   if (flags & stepFlags.isInterrupted) json += `,"interruptedBefore":${loaded.endingOrder}`;
   if (state === "failed")
     json += `,"failureReason":"${failureReasons[Math.floor(flags / reasonUnit) - 1]}"`;

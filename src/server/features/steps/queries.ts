@@ -70,6 +70,8 @@ export interface LoadedSteps {
   readonly failure: Buffer | null;
   /** The place of that beginning among the orders of the steps; 0 = none. */
   readonly endingOrder: number;
+  /** See `TaskSteps.sealEnding`. */
+  readonly isEndingFinal: boolean;
 }
 
 export const noSteps: LoadedSteps = {
@@ -82,6 +84,7 @@ export const noSteps: LoadedSteps = {
   flags: 0,
   failure: null,
   endingOrder: 0,
+  isEndingFinal: false,
 };
 
 /** The approximate size of a step in a response, without its name and value. */
@@ -101,6 +104,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       flags: field.varint,
       failure: field.sizedOrNull,
       endingOrder: field.varint,
+      isEndingFinal: field.bool,
     }),
   ),
   *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Slices<LoadedSteps[]> {
@@ -155,6 +159,7 @@ function load(steps: TaskSteps, after: number, spareBytes: number): LoadedSteps 
     flags: steps.flags,
     failure: ending && steps.wholeValue(ending),
     endingOrder: ending?.sequence ?? 0,
+    isEndingFinal: ending?.count === 1,
   };
 }
 

@@ -34,8 +34,7 @@ import {
 import {
   checkDropping,
   checkRepeating,
-  isCleanup,
-  isOwed,
+  hasCleanedUp,
   keptKeysOf,
   parentHasActed,
   quoted,
@@ -48,6 +47,7 @@ import {
   entryFlags,
   entryKind,
   entryState,
+  isOwedAt,
   isStep,
   isStepAt,
   lastingFlags,
@@ -117,7 +117,7 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
 function owesOnlyCleanup(state: State, task: TaskPlace): boolean {
   const { block, offset } = task;
   const isOver = stepFlagsOf(block, offset) & unretriableFlags || hasCompensated(state, task);
-  return Boolean(isOver) && new TaskSteps(state, block, offset).select(isStepAt).some(isOwed);
+  return Boolean(isOver) && new TaskSteps(state, block, offset).some(isOwedAt);
 }
 
 /** Lets only the cleanup steps of a retried task run. Unless it was in a cleanup, it then ends as canceled. */
@@ -126,6 +126,9 @@ function continueCleanup(state: State, { block, offset }: TaskPlace): null {
   const flags = stepFlagsOf(block, offset) & ~unsettledFlags;
   const ending = flags & endingFlags || endsCanceled;
   setStepColumns(state, block, offset, flags | ending | isEndConfirmed | isRetried);
+  const steps = new TaskSteps(state, block, offset);
+  steps.sealEnding();
+  steps.commit();
   if (flags & hasChildren) addToBacklog(state, "align", block, offset);
   return null;
 }
@@ -137,9 +140,7 @@ function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): Qu
   setStepColumns(state, block, offset, 0, 0);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, { isForced });
   setStepColumns(state, block, offset, flags, number);
-  if (refused !== 0) return rejectionOf(state, task, 0, isForced);
-  notifyParents(state, task, "retried");
-  return null;
+  return refused === 0 ? null : rejectionOf(state, task, 0, isForced);
 }
 
 /** Changes the steps of a task that leaves its ending behind. `change` returns false to drop one. */
@@ -157,6 +158,7 @@ function restart(steps: TaskSteps, change: (step: StepEntry) => boolean): void {
 }
 
 function reopenAll(state: State, { block, offset }: TaskPlace): null {
+  notifyParents(state, { block, offset }, "retried");
   const steps = new TaskSteps(state, block, offset);
   restart(steps, (step) => {
     const hasFailed = step.state === entryState.failed || step.state === entryState.canceled;
@@ -204,6 +206,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
   if (rejection) return rejection;
+  if (isFinished(current)) notifyParents(state, task, "retried");
   if (isDeferred(current) && !waitsForOwner(block, offset)) {
     enqueueTasks(state, operations.reschedule, block, [offset]);
   }
@@ -225,7 +228,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
     return false;
   });
   // Nothing is left to undo, so a cancel before the next start must not compensate again.
-  if (!options.repeats && dropped.some(isCleanup) && !steps.some(isStepAt))
+  if (!options.repeats && hasCleanedUp(dropped) && !steps.some(isStepAt))
     steps.flags &= ~(stepFlags.isOpened | stepFlags.hasSteps);
   logDropped(steps, dropped);
   if (keptKeys) steps.countRestart(steps.restarts, keptKeys);

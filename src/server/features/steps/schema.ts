@@ -242,6 +242,7 @@ export const taskStepsSchema = namedObject(
 const endingSchema = Type.Object(
   {
     state: oneOf(taskEndings, "The state in which the task ends"),
+    final: Optional(boolean("True if the task must not complete, even if no step is refused")),
     hasSteps: Optional(boolean("True if an open has said that the handler has called a step")),
     unwound: Optional(boolean("True if the handler has already seen the failure")),
     interruptedBefore: Optional(

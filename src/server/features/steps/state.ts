@@ -34,7 +34,9 @@ import {
   entryKind,
   entryState,
   hasFlag,
+  isOwedAt,
   isWaitingAt,
+  isWorkAt,
   kindOf,
   lastingFlags,
   newEntry,
@@ -253,12 +255,30 @@ export class TaskSteps extends StepDirectory {
     });
   }
 
+  /** Keeps a task in its cleanup from completing, because a hook or its parent may have undone its work. */
+  sealEnding(): void {
+    this.update(isEndingEntry, (ending) => void Object.assign(ending, { count: 1 }));
+  }
+
+  /** Has the handler replayed if it owes a cleanup step, which the hook alone would not reach. */
+  private rewindEnding(): void {
+    const endingAt = this.find(isEndingEntry)?.sequence ?? 0;
+    if ((this.find(isOwedAt)?.sequence ?? endingAt) >= endingAt) return;
+    if (this.flags & stepFlags.isUnwound) this.sealEnding();
+    this.flags &= ~stepFlags.isUnwound;
+    // The task ends with the error that has led to the compensation, not with that of the compensation.
+    const last = this.select(isWorkAt).at(-1);
+    const hasFailed = this.flags & stepFlags.endsFailed && last?.state === entryState.failed;
+    const value = hasFailed ? this.wholeValue(last) : null;
+    if (value) this.update(isEndingEntry, (ending) => void this.setValue(ending, value));
+  }
+
   /** After a retry, the steps that have failed run again, unless the handler has acted on that. */
   private reopenFailures(): void {
     this.flags &= ~stepFlags.isRetried;
     this.nextGeneration();
     const isCleaningUp = (this.flags & stepFlags.isEndConfirmed) !== 0;
-    const endingAt = this.find(isEndingEntry)?.sequence ?? 0;
+    if (isCleaningUp) this.rewindEnding();
     this.update(anyEntry, (entry) => {
       const { kind, flags } = entry;
       if (kind === entryKind.ending) return isCleaningUp;
@@ -266,8 +286,6 @@ export class TaskSteps extends StepDirectory {
       // If the retry continues a cleanup, the other steps stay refused.
       const isOpen =
         (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));
-      // The step is the handler's, so the hook alone would not reach it.
-      if (isOpen && entry.sequence < endingAt) this.flags &= ~stepFlags.isUnwound;
       if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
       return !isOpen || this.reopen(entry);
     });

@@ -51,7 +51,9 @@ import {
   hasFlag,
   hasName,
   isOpenFailureAt,
+  isOwedAt,
   isWaitingAt,
+  isWorkAt,
   kindOf,
   newEntry,
   ofKind,
@@ -245,10 +247,22 @@ function report(state: State, child: TaskPlace, watcher: StepEntry, outcome: Chi
 const isCompensatedAt: EntryTest = (row, at) =>
   isOpenFailureAt(row, at) && hasFlag(row, at, entryFlags.hasCompensated);
 
+const isHandledFailureAt: EntryTest = (row, at) =>
+  isWorkAt(row, at) && stateOf(row, at) === entryState.failed && !isOpenFailureAt(row, at);
+
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
 export function hasCompensated(state: State, task: TaskPlace): boolean {
   const flags = stepFlagsOf(task.block, task.offset);
   if (flags & stepFlags.isDecided) return true;
+  // A child's failed compensation counts, because its ordinary retry would also continue its siblings.
+  if ((flags & (stepFlags.isWatched | stepFlags.isRetried)) === stepFlags.isWatched) {
+    const steps = directoryOf(state, task);
+    if (
+      steps.some(isOwedAt) &&
+      (flags & stepFlags.isEndConfirmed || steps.some(isHandledFailureAt))
+    )
+      return true;
+  }
   // The retry of an unfinished cleanup only continues that.
   if ((flags & (stepFlags.hasChildren | stepFlags.isEndConfirmed)) !== stepFlags.hasChildren)
     return false;

@@ -173,8 +173,9 @@ test("a run without steps does not bring back the keys of the run before it", as
 type Step = HandlerContext["step"];
 const refused = { code: "precondition_failed" };
 const succeed = () => null;
-const fail = (): never => {
-  throw new FailTask("down");
+const fail = (): never => failWith("down");
+const failWith = (message: string): never => {
+  throw new FailTask(message);
 };
 const childOf = (name: string, handler: (step: Step) => Promise<unknown>) =>
   defineTask({ name, handler: (_: object, { step }) => handler(step) });
@@ -301,7 +302,7 @@ test("a retry from a step does not drop a refund that is still owed", async (t) 
 function brokenSaga() {
   const effects: string[] = [];
   let isDown = true;
-  const call = (name: string) => () => (isDown ? fail() : effects.push(name));
+  const call = (name: string) => () => (isDown ? failWith(`${name} is down`) : effects.push(name));
   async function saga(step: Step) {
     await step.run("charge", () => effects.push("charge"));
     await refundOnError(step, step.run("ship", call("ship")), call("refund"));
@@ -343,14 +344,48 @@ for (const hook of ["succeeded", "failed"]) {
     });
     await advance("1m");
     repair();
-    await client.tasks.retry(handle.id);
+    await client.queues.retry("job");
     await advance("1m");
+    assert.equal((await handle.get()).error, "ship is down");
     await assert.rejects(client.tasks.retry(handle.id), /with the steps .*"refund"/u);
     await client.tasks.retry(handle.id, { fromStep: "charge" });
     await advance("1m");
     assert.equal(effects.filter((one) => one !== "alert").join(), "charge,refund,charge,ship");
   });
 }
+
+test("a retry of its cleanup does not complete a task whose hook has refunded", async (t) => {
+  const { effects, call, repair } = brokenSaga();
+  const { handle, advance, client } = await startTask(
+    t,
+    ({ step }) =>
+      step.run("charge", succeed).finally(() => step.cleanup.run("unlock", call("unlock"))),
+    { config: { onFailure: (_, { step }) => step.run("refund", () => effects.push("refund")) } },
+  );
+  await advance("1m");
+  repair();
+  await client.tasks.retry(handle.id);
+  await advance("1m");
+  assert.deepEqual([(await handle.get()).state, ...effects], ["failed", "refund", "unlock"]);
+});
+
+test("finishing a child's refund does not continue its sibling", async (t) => {
+  const { effects, saga, call, repair } = brokenSaga();
+  const others = [childOf("pay", saga), childOf("send", (step) => step.run("send", call("send")))];
+  const { handle, advance, client } = await startTask(
+    t,
+    ({ step }) => Promise.all(others.map((child) => step.invoke(child, {}, { name: child.name }))),
+    { others },
+  );
+  await advance("1m");
+  repair();
+  await assert.rejects(client.tasks.retry(handle.id), /retry of that child/u);
+  const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
+  await client.tasks.retry(childId);
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id), refused);
+  assert.deepEqual(effects, ["charge", "refund"]);
+});
 
 test("a restarted order that is canceled before it starts is not refunded again", async (t) => {
   let refunds = 0;
