@@ -14,7 +14,7 @@ import { createSystemFiles } from "../config/system-files.ts";
  */
 export function createNodeEffects(config: Config): NodeEffects {
   tuneEngine();
-  readSourceMaps();
+  skipSourceMapsOfIo();
   // A closed log pipe must not stop the node.
   process.stdout.on("error", () => undefined);
   const clock = createClock();
@@ -32,9 +32,13 @@ export function createNodeEffects(config: Config): NodeEffects {
 }
 
 /**
- * Loads the source map eagerly. With --enable-source-maps, Node takes 70 ms to load it when the
- * first stack is read, which would otherwise stall all clients when one stream breaks.
+ * Node reads the stack of every error that ends a stream. Parsing the source maps for it would stall all
+ * clients for up to 70 ms when one connection breaks, and keep over 10 MB. Bugs still get mapped stacks.
  */
-function readSourceMaps(): string {
-  return new Error("for its stack").stack ?? "";
+function skipSourceMapsOfIo(): void {
+  const withSourceMaps = Error.prepareStackTrace;
+  Error.prepareStackTrace = (error: NodeJS.ErrnoException, sites) =>
+    error.errno !== undefined || /^ERR_(STREAM|HTTP2|SOCKET)_|^E[A-Z]+$/u.test(`${error.code}`)
+      ? [Error.prototype.toString.call(error), ...sites].join("\n    at ")
+      : withSourceMaps(error, sites);
 }
