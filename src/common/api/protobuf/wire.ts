@@ -278,7 +278,9 @@ export function countItems(buffer: Buffer, from: number, to: number): number {
   const reader = new WireReader(buffer, from, to);
   let count = 0;
   while (reader.at < to) {
-    const short = shortItems(buffer, reader.at, to, constants.grpcBatchTasks + 1 - count);
+    // One long call could run unoptimized to its end, which takes 60 ms for 500,000 items.
+    const max = Math.min(256, constants.grpcBatchTasks + 1 - count);
+    const short = shortItems(buffer, reader.at, to, max);
     count += short.count;
     reader.at = short.at;
     if (count > constants.grpcBatchTasks) return count;

@@ -53,11 +53,16 @@ function* viewElections(state: State, args: ElectionsArgs): Slices<ElectionView[
   return yield* pagePart(yield* electionsOf(state).page(args), view, electionViewBytes);
 }
 
+/** A shard measures its views in slices. The merge of pages would repeat that in one iteration. */
+const measured = new WeakMap<ElectionView, number>();
+
 /** Returns the size of the part of a view that can be large. */
-export function electionViewBytes({ candidates }: ElectionView): number {
-  let bytes = 0;
-  for (const { candidate, value } of candidates)
+export function electionViewBytes(view: ElectionView): number {
+  let bytes = measured.get(view) ?? 0;
+  if (bytes > 0) return bytes;
+  for (const { candidate, value } of view.candidates)
     bytes += candidate.length + Buffer.byteLength(value) + 28;
+  measured.set(view, bytes);
   return bytes;
 }
 

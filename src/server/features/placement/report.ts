@@ -39,7 +39,9 @@ export function describePlacement(
     const placed = { id, zone, state, isConnected, isDead, isDiskFull, replicas, leaders: led };
     return { ...placed, ...(awaitedBy.length > 0 && { awaitedBy }) };
   });
-  nodes.sort((a, b) => a.id.localeCompare(b.id, "en", { numeric: true }));
+  // The first `localeCompare` would block the event loop while it loads the collation data.
+  const padded = (id: string) => id.replace(/\d+/gu, (digits) => digits.padStart(20, "0"));
+  nodes.sort((a, b) => Number(padded(a.id) > padded(b.id)) - Number(padded(a.id) < padded(b.id)));
   const shards = table.shards.map(({ voters, learners }, shard) => {
     const leader = nameOf.get(leaders.get(shard)?.storeId as StoreId) ?? "";
     const margin = lowestOf(margins, [shard]);

@@ -14,6 +14,7 @@ import {
 import { constants } from "../../../../common/base/constants/index.ts";
 import type { LogFields } from "../../../../common/base/effects.ts";
 import { QueueError } from "../../../../common/base/errors.ts";
+import { mapInSlices } from "../../../../common/base/fair-scheduler.ts";
 import { missingLimitsText } from "../../../../common/base/health-warning.ts";
 import { formatTime } from "../../../../common/base/rfc3339.ts";
 import {
@@ -47,7 +48,7 @@ import {
   queueRestriction,
   requestedQueue,
 } from "../fields.ts";
-import { audited, pageQuery, paginate } from "../handler-tools.ts";
+import { audited, inSlices, pageQuery, paginate } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
 import { checkSettings, checkSettingsChange, editQueueSettings } from "../queue-settings.ts";
 import { adminWrite, type HttpCall, type ResponseOf, routeFactory, routeTags } from "../route.ts";
@@ -68,7 +69,8 @@ export const queueRoutes = [
         const options = { ...range, consistency: consistencyOf(call), ...queueRestriction(call) };
         return call.deps.admin.queues(call.tenant, options);
       });
-      return { queues: queues.map((view) => queueStats(call, view)), ...cursor };
+      const stats = mapInSlices(queues, (view) => queueStats(call, view));
+      return { queues: await inSlices(call, stats), ...cursor };
     },
   }),
   route({
