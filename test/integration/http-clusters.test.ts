@@ -83,6 +83,14 @@ test("new tasks are distributed, and each is read, claimed and settled in its ow
   assert.equal((await other.tasks.getResult(one.id, { waitSeconds: 1 })).result?.result, 1);
 });
 
+test("claims for one queue alternate between the clusters, whatever other claims do", async () => {
+  for (let n = 0; n < 4; n++) await http.tasks.enqueue("turns", { n });
+  const one = await http.workers.claim({ queues: ["turns"] });
+  await http.workers.claim({ queues: ["unused"] });
+  const two = await http.workers.claim({ queues: ["turns"] });
+  assert.deepEqual(new Set([one?.cluster, two?.cluster]), new Set(http.clusters.keys()));
+});
+
 test("a key maps to the same task from every client", async () => {
   const items = Array.from({ length: 8 }, (_, n) => {
     return { queue: "keyed", payload: n, idempotencyKey: `k${n}` };

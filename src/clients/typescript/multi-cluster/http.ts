@@ -21,6 +21,9 @@ import { abortableSleep, backoffMs, defaultCallTimeoutMs, isAmbiguous } from "..
 import type { ClientEffects } from "../system.ts";
 import type { NamedCluster } from "./selection.ts";
 
+/** The maximum number of round robins. Beyond it, all start again at random positions. */
+const rotationsMax = 1_000;
+
 /** Sends each call for a task to the cluster that holds it, and claims from all clusters. */
 export class ClusterRouter {
   private readonly members: readonly HttpMember[];
@@ -59,6 +62,8 @@ export class ClusterRouter {
   private readonly timeoutMs: number;
   /** The cluster of each task that this client has seen, least recently seen first. */
   private readonly locations = new Map<string, HttpMember>();
+  /** The position of the round robin over the clusters, for each list of queues that claims have named. */
+  private readonly rotations = new Map<string, number>();
 
   /** @param clusters - by name, a function that takes the second argument of `HttpRequester` */
   constructor(
@@ -115,7 +120,10 @@ export class ClusterRouter {
     const waitEndMs = clock.monotonicMs() + waitSeconds * 1000;
     const endMs = this.deadlineOf(options) + waitSeconds * 1000;
     for (;;) {
-      const members = await this.available(this.members, endMs, signal);
+      const members = this.rotate(
+        await this.available(this.members, endMs, signal),
+        options.queues,
+      );
       let hasResponse = false;
       for (const member of members) {
         const tasks = await this.claimAt(member, { ...options, waitSeconds: 0 });
@@ -130,6 +138,17 @@ export class ClusterRouter {
       const tasks = await this.claimAnywhere(members, { ...options, waitSeconds: seconds });
       if (tasks.length > 0) return tasks;
     }
+  }
+
+  /** With one round robin for all claims, those for two queues could each keep to one cluster. */
+  private rotate(members: readonly HttpMember[], queues: readonly string[] = []): HttpMember[] {
+    const { rotations, effects } = this;
+    const key = String(queues);
+    const rotation = rotations.get(key) ?? Math.floor(effects.random.unit() * members.length);
+    if (rotations.size >= rotationsMax) rotations.clear();
+    rotations.set(key, rotation + 1);
+    const first = rotation % members.length;
+    return [...members.slice(first), ...members.slice(0, first)];
   }
 
   private async settleMany(items: readonly ResultItemRequest[], given: CallOptions | undefined) {
@@ -168,7 +187,7 @@ export class ClusterRouter {
   }
 
   /**
-   * Returns the responsive clusters, starting with a random one. Waits while there is none.
+   * Returns the responsive clusters. Waits while there is none.
    * @throws QuorumQError timeout, or the signal's reason
    */
   private async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
@@ -176,11 +195,7 @@ export class ClusterRouter {
     for (let round = 0; among.length > 0; round++) {
       const states = await Promise.all(among.map((member) => member.isUp()));
       const up = among.filter((_, i) => states[i]);
-      if (up.length > 0) {
-        // With a round robin, alternating claims for two queues could each keep to one cluster.
-        const first = Math.floor(random.unit() * up.length);
-        return [...up.slice(first), ...up.slice(0, first)];
-      }
+      if (up.length > 0) return up;
       const pauseMs = backoffMs(Math.min(round, 2), random);
       if (clock.monotonicMs() + pauseMs >= endMs) {
         const names = among.map(({ health }) => health.name).join(", ");
