@@ -10,7 +10,6 @@
 
 import type { EventEmitter } from "node:events";
 import type { Socket } from "node:net";
-import type { Duplex } from "node:stream";
 import {
   type Metadata,
   type Server,
@@ -225,7 +224,7 @@ export function containStreamErrors(server: Server): void {
   const { http2Servers } = server as unknown as { http2Servers: Map<EventEmitter, unknown> };
   for (const http2Server of http2Servers.keys()) {
     const listeners = http2Server.listeners("stream");
-    http2Server.removeAllListeners("stream").on("stream", (stream: Duplex, ...rest) => {
+    http2Server.removeAllListeners("stream").on("stream", (stream: Http2Stream, ...rest) => {
       try {
         for (const listener of listeners) listener(stream, ...rest);
       } catch (error) {
@@ -251,6 +250,7 @@ interface CallInternals {
 interface Http2Stream extends MessageSink {
   readonly session: (SessionSettings & { readonly socket?: Socket }) | undefined;
   close(code: number): void;
+  destroy(): void;
   readonly writable: boolean;
   pause(): void;
   resume(): void;
