@@ -5,6 +5,7 @@ import {
   defineTask,
   FailTask,
   type HandlerContext,
+  RetryTask,
   type StepContext,
 } from "../../../../../src/clients/typescript/index.ts";
 import { startTask } from "./harness.ts";
@@ -92,14 +93,15 @@ test("the log names the steps that a retry has dropped", async (t) => {
   );
 });
 
-for (const backoffSeconds of [0.001, 30]) {
-  test(`the history has each failed attempt of a step once, with a backoff of ${backoffSeconds} s`, async (t) => {
-    const charge = ({ attempt }: StepContext) => Promise.reject(new Error(`timeout ${attempt}`));
+for (const delaySeconds of [0, 30]) {
+  test(`the history has each failed attempt of a step once, with a delay of ${delaySeconds} s`, async (t) => {
+    const charge = ({ attempt }: StepContext) =>
+      Promise.reject(new RetryTask(`timeout ${attempt}`, { delaySeconds }));
     const { handle, advance } = await startTask(t, ({ step }) =>
-      step.run("charge", charge, { maxAttempts: 3, backoffPolicy: "fixed", backoffSeconds }),
+      step.run("charge", charge, { maxAttempts: 3 }),
     );
     await advance("5m");
-    const errors = (await handle.get()).attemptHistory.map(({ exception }) => exception?.message);
+    const errors = (await handle.get()).attemptHistory.map(({ error }) => error);
     assert.deepEqual(errors, ["timeout 1", "timeout 2", "timeout 3"]);
   });
 }
