@@ -211,11 +211,27 @@ export class Cluster {
       await setup.before?.(cluster.nodes);
       await Promise.all(cluster.nodes.map((node) => node.launch()));
       await Promise.all(cluster.nodes.map((node) => node.ready()));
+      if (setup.hashed) await cluster.connected();
     } catch (error) {
       await cluster.stop();
       throw error;
     }
     return cluster;
+  }
+
+  /** Waits until each node knows the owners of all shards. It is ready as soon as it serves its own. */
+  async connected(): Promise<void> {
+    for (const { url } of this.nodes) {
+      await this.until("connections", async () => {
+        const { nodes } = (await (await fetch(`${url}/v1/cluster/nodes`)).json()) as {
+          nodes: { reachable: boolean; shardsLed: number[] }[];
+        };
+        const owners = nodes.filter(
+          ({ reachable, shardsLed }) => reachable && shardsLed.length > 0,
+        );
+        return owners.length === this.nodes.length || null;
+      });
+    }
   }
 
   /** The address of each node as the others reach it, by name. */

@@ -60,6 +60,7 @@ test("a hash-routed cluster with a backlog goes to three replicas, and then lose
   await n1.kill();
   n1.wipe();
   await n1.start();
+  await cluster.connected();
   const ids = await createBacklog(cluster.nodes);
   await setReplicas(n2, 3);
   for (const node of cluster.nodes) await votersAre(cluster, node, ["n1", "n2", "n3"]);

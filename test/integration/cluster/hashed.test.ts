@@ -44,21 +44,9 @@ async function create(node: ClusterNode, queue: string, payload: unknown): Promi
   return json(await call(node, "/tasks", { queue, payload }), 202);
 }
 
-/** Waits until all nodes are connected. */
-async function connected(nodes: readonly ClusterNode[]): Promise<void> {
-  for (const node of nodes) {
-    await cluster.until("connections", async () => {
-      const response = await call(node, "/cluster/nodes");
-      const { nodes: seen } = (await response.json()) as { nodes: { reachable: boolean }[] };
-      return seen.filter(({ reachable }) => reachable).length === nodes.length ? true : null;
-    });
-  }
-}
-
 test("a task is found by its id through any node: reads are forwarded, writes are redirected to its owner", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
   for (const [i, node] of cluster.nodes.entries()) {
     const { id } = await create(node, `q${i}`, { made: node.id });
     for (const other of cluster.nodes) {
@@ -94,7 +82,6 @@ test("a task is found by its id through any node: reads are forwarded, writes ar
 test("tasks are found on every node, by waiting claims, by immediate ones, and for any queue", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
   const made = await create(n1, "now", 1);
   const claimed = await json<TaskJson>(await call(n2, "/tasks/claim", { queues: ["now"] }), 200);
   assert.equal(claimed.id, made.id);
@@ -116,7 +103,6 @@ test("tasks are found on every node, by waiting claims, by immediate ones, and f
 test("a stream to one node creates, claims and settles tasks on all of them", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2] = cluster.nodes as [ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
   const ids = new Set<string>();
   for (const node of cluster.nodes) ids.add((await create(node, "streamed", node.id)).id);
   const producer = createClient({ grpc: `127.0.0.1:${n1.ports.grpc}` });
@@ -148,7 +134,6 @@ test("a stream to one node creates, claims and settles tasks on all of them", as
 test("queues, lists and admin actions span the nodes", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
   const ids: string[] = [];
   for (let i = 0; i < 30; i++) {
     ids.push((await create(cluster.nodes[i % 3] as ClusterNode, "many", i)).id);
@@ -176,7 +161,6 @@ test("queues, lists and admin actions span the nodes", async () => {
 
 test("with routing: forward clients see no redirect, and every task is completed", async () => {
   cluster = await Cluster.start({ hashed: true, env: { QUORUMQ_ROUTING: "forward" } });
-  await connected(cluster.nodes);
   const ledger = new Ledger(cluster);
   ledger.start();
   await ledger.progress(150);
@@ -186,7 +170,6 @@ test("with routing: forward clients see no redirect, and every task is completed
 test("a node that is down makes only its own tasks unavailable, until it returns", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
   const kept = await create(n3, "kept", "here");
   await n3.kill();
   await cluster.until("n1 notices that n3 is down", async () =>
