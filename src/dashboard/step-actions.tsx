@@ -50,6 +50,12 @@ export function sendSignal(id: string, names: readonly string[], onDone: () => v
   });
 }
 
+/** The dialogs that confirm a refused retry, by the field that the refusal names. */
+const confirmations = new Map([
+  ["compensated", { title: "Has the cleanup undone the work?", action: "Yes, start over" }],
+  ["repeat", { title: "Repeat work that was not undone?", action: "Repeat" }],
+]);
+
 export function retryFromStep(
   { id }: { readonly id: string },
   from: StepJson,
@@ -64,20 +70,21 @@ export function retryFromStep(
     later.length === 0
       ? "This step is discarded and runs again, with its side effects."
       : `This step and ${plural(later.length, "later step")} are discarded and run again, with their side effects.`;
-  const retry = async (repeat: boolean) => {
+  const retry = async (confirmed: object = {}) => {
     // Not repeated automatically, because a repeat would discard the step's new result too.
-    const body = { fromStep: from.name, repeat };
+    const body = { fromStep: from.name, ...confirmed };
     await call(`tasks/${pathOf(id)}/retry`, { method: "POST", body });
     refreshSummary();
     onDone();
     return `The task runs again from ${from.name}`;
   };
-  const offerRepeat = (thrown: unknown): never => {
-    if (thrown instanceof ApiError && thrown.field === "repeat") {
-      const text = `The retry was refused because ${thrown.message}.`;
-      const title = "Repeat work that was not undone?";
-      openDialog({ title, text, action: "Repeat", isDangerous: true, run: () => retry(true) });
-    }
+  const askToConfirm = (thrown: unknown): never => {
+    if (!(thrown instanceof ApiError)) throw thrown;
+    const field = thrown.field ?? "";
+    const dialog = confirmations.get(field);
+    const text = `The retry was refused because ${thrown.message}.`;
+    if (dialog)
+      openDialog({ ...dialog, text, isDangerous: true, run: () => retry({ [field]: true }) });
     throw thrown;
   };
   openDialog({
@@ -85,6 +92,6 @@ export function retryFromStep(
     text: `${dropped} Earlier steps keep their results.${hasChildren ? " The unfinished child tasks of discarded steps are canceled." : ""}`,
     action: "Retry",
     isDangerous: true,
-    run: () => retry(false).catch(offerRepeat),
+    run: () => retry().catch(askToConfirm),
   });
 }

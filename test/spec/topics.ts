@@ -655,8 +655,9 @@ const steps: Topic = {
         const fromStep = (task && g.pick(...stepsOf(task).steps)?.name) ?? "p";
         const body = { fromStep, discardSignals: g.maybe(0.4, true), force: g.maybe(0.2, true) };
         const repeat = body.discardSignals ? undefined : true;
+        const compensated = fromStep === (task && stepsOf(task).steps[0]?.name) || undefined;
         return task
-          ? request("POST /tasks/:id/retry", { id: task.name }, { ...body, repeat })
+          ? request("POST /tasks/:id/retry", { id: task.name }, { ...body, repeat, compensated })
           : null;
       },
     ],

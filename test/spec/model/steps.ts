@@ -66,6 +66,7 @@ interface Retry {
   readonly discardSignals?: boolean;
   readonly force?: boolean;
   readonly repeat?: boolean;
+  readonly compensated?: boolean;
 }
 
 function retryFinished(model: Model, task: Task, force = false): Expected {
@@ -132,8 +133,9 @@ function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | 
 const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
   rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
 
-/** Returns whether the task's last steps include work that no finished cleanup has undone. */
-function needsRepeat(task: Task, later: readonly TaskStep[]): boolean {
+/** Returns whether the task's last steps include work that no finished cleanup is confirmed to have undone. */
+function needsRepeat(task: Task, later: readonly TaskStep[], compensated = false): boolean {
+  if (!compensated && later.some((one) => hasWorked(one) && !one.cleanup)) return true;
   const isClean =
     isFinished(task) && !later.some((one) => one.cleanup && one.state !== "completed");
   const undone = isClean ? later.findLastIndex((step) => step.cleanup) : -1;
@@ -170,7 +172,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
-  if (!repeat && needsRepeat(task, later)) return { code: "precondition_failed" };
+  if (!repeat && needsRepeat(task, later, body.compensated)) return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");

@@ -369,10 +369,13 @@ async def retry(
     discard_signals: bool,
     force: bool,
     repeat: bool,
+    compensated: bool,
 ) -> Task:
     fields: dict[str, Any] = {"discardSignals": discard_signals, "repeat": repeat}
     if from_step is not None:
         fields["fromStep"] = from_step
+    if compensated:
+        fields["compensated"] = True
     if force:
         fields["force"] = True
     body = encode_json(fields)

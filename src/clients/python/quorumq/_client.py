@@ -163,6 +163,7 @@ class Tasks:
         discard_signals: bool = False,
         force: bool = False,
         repeat: bool = False,
+        compensated: bool = False,
     ) -> Task:
         """Runs a finished task again, with its attempts reset.
 
@@ -170,10 +171,13 @@ class Tasks:
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
         task although its handler has already acted on its failure, for example by a refund.
         `repeat` lets steps take effect a second time: those of a completed task, or discarded ones
-        that no cleanup step has undone.
+        that no cleanup step has undone. `compensated` confirms that the cleanup steps of a failed
+        or canceled task have undone the work that `from_step` drops.
         """
         return run_blocking(
-            _calls.retry(self._transport, task_id, from_step, discard_signals, force, repeat)
+            _calls.retry(
+                self._transport, task_id, from_step, discard_signals, force, repeat, compensated
+            )
         )
 
 
@@ -286,9 +290,10 @@ class AsyncTasks:
         discard_signals: bool = False,
         force: bool = False,
         repeat: bool = False,
+        compensated: bool = False,
     ) -> Task:
         return await _calls.retry(
-            self._transport, task_id, from_step, discard_signals, force, repeat
+            self._transport, task_id, from_step, discard_signals, force, repeat, compensated
         )
 
 

@@ -313,6 +313,7 @@ const retryTask: CommandType<RetryTaskCommand, StepActionResult> = {
     discardsSignals: field.bool,
     isForced: field.bool,
     repeats: field.bool,
+    isCompensated: field.bool,
   }),
   number: 72,
   admission: (state, command) => ({

@@ -25,6 +25,8 @@ import { sendToChild } from "./watchers.ts";
 /** The error of a step's start time, which is derived from the duration that its worker has measured. */
 const roundingMs = 2;
 
+const listedStepsMax = 10;
+
 const forceWarning = "force continues work that was undone, and can ship a refunded order";
 
 /** Names the steps after the failure, because only the operator knows what they have undone. */
@@ -34,12 +36,11 @@ export function taskHasActed(steps: readonly StepEntry[]): QueueError {
   const actions = steps.filter(
     (step, i) => hasWorked(step) && (isCleanup(step) || (failedAt >= 0 && i > failedAt)),
   );
-  const how =
-    actions.length === 0 ? "" : `, with the steps ${actions.slice(-5).map(quoted).join(", ")}`;
+  const how = actions.length === 0 ? "" : `, with the steps ${listed(actions)}`;
   return new QueueError(
     "precondition_failed",
     `the task or one of its children has already acted on the failure${how}: if that was a compensation of all its work, ` +
-      `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep, --from-step); ` +
+      `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep with compensated, --from-step --compensated); ` +
       "only if it has undone nothing, such as an alert, continue with force" +
       (steps.some(({ child }) => child)
         ? "; a child's failed cleanup is finished by a retry of that child"
@@ -107,6 +108,11 @@ const refusal = (text: string) =>
   new QueueError("precondition_failed", text, { field: "fromStep" });
 export const quoted = ({ name }: StepEntry) => JSON.stringify(decodeStepName(name));
 
+function listed(steps: readonly StepEntry[]): string {
+  const more = steps.length > listedStepsMax ? ` and ${steps.length - listedStepsMax} more` : "";
+  return steps.slice(0, listedStepsMax).map(quoted).join(", ") + more;
+}
+
 /** Returns why a retry needs `force` to drop the task's last steps, or null. */
 export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): QueueError | null {
   const { flags } = steps;
@@ -145,7 +151,7 @@ export function hasCleanedUp(steps: readonly StepEntry[]): boolean {
 
 /**
  * Returns why a retry needs `repeat` to drop the task's last steps, or null. Only the cleanup steps of a
- * finished task count as having undone the work before them, and not that of a child which has not completed.
+ * finished task can have undone the work before them, and not that of a child which has not completed.
  */
 export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boolean) {
   const isUndone = hasFinished && hasCleanedUp(dropped);
@@ -160,6 +166,19 @@ export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boole
   const cause = hasFinished ? ownCause : "the task is still in progress";
   const text = `the step ${quoted(work)} would take effect a second time, and ${cause}: retry with repeat if that is intended`;
   return new QueueError("precondition_failed", text, { field: "repeat" });
+}
+
+/**
+ * Returns why a retry that `checkRepeating` allows needs `compensated`, or null. Only the operator knows whether
+ * a cleanup step was a refund or an alert.
+ */
+export function checkUnconfirmed(dropped: readonly StepEntry[]): QueueError | null {
+  const work = dropped.filter((step) => hasWorked(step) && !isCleanup(step));
+  if (work.length === 0) return null;
+  const text =
+    `the steps ${listed(work)} would take effect a second time: ` +
+    `retry with compensated if the cleanup steps ${listed(dropped.filter(isCleanup))} have undone them`;
+  return new QueueError("precondition_failed", text, { field: "compensated" });
 }
 
 /**

@@ -34,6 +34,7 @@ import {
 import {
   checkDropping,
   checkRepeating,
+  checkUnconfirmed,
   hasCleanedUp,
   keptKeysOf,
   parentHasActed,
@@ -73,6 +74,8 @@ export interface RetryOptions {
   readonly isForced: boolean;
   /** Whether steps may take effect a second time. */
   readonly repeats: boolean;
+  /** Whether the operator confirms that the dropped cleanup steps have undone the work before them. */
+  readonly isCompensated: boolean;
 }
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
@@ -201,7 +204,8 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
   const refusal =
     (options.isForced ? null : checkDropping(stored, dropped)) ??
-    (options.repeats ? null : checkRepeating(dropped, isFinished(current)));
+    (options.repeats ? null : checkRepeating(dropped, isFinished(current))) ??
+    (options.repeats || options.isCompensated ? null : checkUnconfirmed(dropped));
   if (refusal) return refusal;
   const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;

@@ -128,17 +128,25 @@ export const stepRoutes = [
     async handle(call) {
       const id = requestedId(call);
       const { fromStep, discardSignals = false, force = false, repeat = false } = call.body;
-      if (fromStep === undefined && discardSignals) {
-        throw fieldError("discardSignals", "requires fromStep");
+      const { compensated = false } = call.body;
+      if (fromStep === undefined && (discardSignals || compensated)) {
+        throw fieldError(compensated ? "compensated" : "discardSignals", "requires fromStep");
       }
       const target = {
         taskId: pathTaskId(call),
         ...(fromStep && { fromStep, discardSignals }),
         ...(force && { force }),
         ...(repeat && { repeat }),
+        ...(compensated && { compensated }),
       };
       const name = encodeStepName(fromStep ?? "");
-      const options = { name, discardsSignals: discardSignals, isForced: force, repeats: repeat };
+      const options = {
+        name,
+        discardsSignals: discardSignals,
+        isForced: force,
+        repeats: repeat,
+        isCompensated: compensated,
+      };
       await audited(call, "retry task", target, () => call.service.retry(call.tenant, id, options));
       const task = await readVisibleTask(call, id);
       return heldJson(call, contentBytesOf(task), () => call.json.task(task));

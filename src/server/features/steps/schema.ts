@@ -151,6 +151,11 @@ export const retryTaskBody = strictObject({
   discardSignals: Optional(
     boolean("Whether the signals of the dropped steps are deleted, not read again; default: false"),
   ),
+  compensated: Optional(
+    boolean(
+      "Confirms that the cleanup steps of a failed or canceled task have undone the work that fromStep drops; default: false",
+    ),
+  ),
   repeat: Optional(
     boolean(
       "Whether steps may take effect a second time: those of a completed task, or dropped ones that no cleanup step has undone; default: false",

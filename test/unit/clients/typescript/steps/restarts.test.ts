@@ -56,18 +56,21 @@ test("force continues after a compensation", async (t) => {
 
 test("a repeated retry does not charge and ship a second time", async (t) => {
   const { retry } = await startOrder(t, "refund");
-  assert.equal(await retry({ fromStep: "charge", repeat: false }), "charge,refund,charge,ship");
-  for (const options of [{}, { fromStep: "charge" }, { force: true }])
+  const restart = { fromStep: "charge", compensated: true, repeat: false };
+  assert.equal(await retry(restart), "charge,refund,charge,ship");
+  for (const options of [{}, restart, { force: true }])
     await assert.rejects(retry({ ...options, repeat: false }), { ...refused, field: "repeat" });
 });
 
 test("a retry that is repeated while the order is in progress does not charge again", async (t) => {
   const { retry, handle, advance, client } = await startOrder(t, "refund");
-  await client.tasks.retry(handle.id, { fromStep: "charge" });
+  await client.tasks.retry(handle.id, { fromStep: "charge", compensated: true });
   await advance("500ms");
   assert.equal((await handle.get()).step, "pack");
   for (const force of [false, true])
-    await assert.rejects(retry({ fromStep: "charge", force, repeat: false }), { field: "repeat" });
+    await assert.rejects(retry({ fromStep: "charge", force, compensated: true, repeat: false }), {
+      field: "repeat",
+    });
   assert.equal(await retry({ fromStep: "pack", repeat: false }), "charge,refund,charge,ship");
 });
 
@@ -273,6 +276,28 @@ test("nor does it if the child has acted on its failure without a refund", async
   await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), { field: "repeat" });
 });
 
+test("a cleanup step that only alerts does not permit a second charge", async (t) => {
+  const { effects, call, repair } = brokenSaga();
+  const { handle, advance, client } = await startTask(
+    t,
+    async ({ step }) => {
+      await step.run("charge", () => effects.push("charge"));
+      await step.run("ship", call("ship"));
+    },
+    { config: { onFailure: (_, { step }) => step.run("alert", succeed) } },
+  );
+  await advance("1m");
+  repair();
+  for (const force of [false, true]) {
+    const expected = { field: "compensated", message: /"charge".*"alert"/u };
+    await assert.rejects(client.tasks.retry(handle.id, { fromStep: "charge", force }), expected);
+  }
+  await assert.rejects(client.tasks.retry(handle.id, { compensated: true }), /requires fromStep/u);
+  await client.tasks.retry(handle.id, { force: true });
+  await advance("1m");
+  assert.deepEqual(effects, ["charge", "ship"]);
+});
+
 test("a refund in a finished round of a loop is remembered", async (t) => {
   const { handle, advance, client } = await startTask(t, async ({ step }) => {
     await step.run("charge", succeed);
@@ -350,7 +375,7 @@ for (const hook of ["succeeded", "failed"]) {
     await advance("1m");
     assert.equal((await handle.get()).error, "ship is down");
     await assert.rejects(client.tasks.retry(handle.id), /with the steps .*"refund"/u);
-    await client.tasks.retry(handle.id, { fromStep: "charge" });
+    await client.tasks.retry(handle.id, { fromStep: "charge", compensated: true });
     await advance("1m");
     assert.equal(effects.filter((one) => one !== "alert").join(), "charge,refund,charge,ship");
   });
@@ -396,7 +421,7 @@ test("a restarted order that is canceled before it starts is not refunded again"
   );
   await advance("1m");
   await client.queues.pause("job");
-  await client.tasks.retry(handle.id, { fromStep: "charge" });
+  await client.tasks.retry(handle.id, { fromStep: "charge", compensated: true });
   await handle.cancel();
   await client.queues.resume("job");
   await advance("1m");
