@@ -52,7 +52,7 @@ export function sendSignal(id: string, names: readonly string[], onDone: () => v
 
 /** The dialogs that confirm a refused retry, by the field that the refusal names. */
 const confirmations = new Map([
-  ["compensated", { title: "Has the cleanup undone the work?", action: "Yes, start over" }],
+  ["compensated", { title: "Has the task undone its work?", action: "Yes, start over" }],
   ["repeat", { title: "Repeat work that was not undone?", action: "Repeat" }],
 ]);
 

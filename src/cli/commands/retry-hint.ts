@@ -39,7 +39,7 @@ export async function describeDuplicate(
 /** Explains the `rejected` count of a retry; undefined if no task was rejected. */
 export function explainRejected(rejected: number | undefined): string | undefined {
   if (rejected === undefined) return undefined;
-  return `${rejected} rejected; quorumq task retry <id> gives the reason, or finishes a failed cleanup. After a compensation, each task must start over on its own, with --from-step`;
+  return `${rejected} rejected; quorumq task retry <id> gives the reason, or finishes a failed cleanup. After a compensation, each task must start over on its own, with --from-step and --compensated`;
 }
 
 /** Explains why a retry matched no task. */

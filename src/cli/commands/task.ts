@@ -251,7 +251,9 @@ async function runTaskErrors(session: CliSession, _: Args, flags: TaskFlags): Pr
     terminal.note(`no errors in ${state ?? "failed"} tasks${hint}`);
   } else if (state === undefined) {
     terminal.note("to retry a group: quorumq queue retry <queue> --error-fingerprint <text>");
-    terminal.note("a task that has compensated: quorumq task retry <id> --from-step <first step>");
+    terminal.note(
+      "a task that has compensated: quorumq task retry <id> --from-step <first step> --compensated",
+    );
   }
   if (!isExact) terminal.note("not all tasks were read, so the counts are lower bounds");
 }

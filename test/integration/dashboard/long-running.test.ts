@@ -145,7 +145,7 @@ test("links a parent and its child, and retries from a step", needsBrowser, asyn
   await press(page, /^Retry from here\s*, item 2$/u);
   await see(page, "This step and 58 later steps are discarded");
   await page.getByRole("dialog").getByRole("button", { name: "Retry" }).click();
-  await see(page, '"item 2" would take effect a second time');
+  await see(page, "could take effect a second time");
   await page.getByRole("dialog").getByRole("button", { name: "Repeat" }).click();
   await see(page, "The task runs again from item 2");
   await page.getByText("card declined").waitFor({ state: "detached" });

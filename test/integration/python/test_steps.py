@@ -1130,7 +1130,7 @@ class AsyncStepTest(StepCase):
                 )
                 for call in (
                     client.tasks.get_step(handle.id, "a"),
-                    client.tasks.retry(handle.id, from_step="a"),
+                    client.tasks.retry(handle.id, from_step="a", compensated=True),
                 ):
                     with self.assertRaisesRegex(QuorumQError, "not_found"):
                         await call

@@ -73,7 +73,7 @@ export function hasCompensated(model: Model, task: Task): boolean {
   const { steps } = stepsOf(task);
   const isOwing = steps.some(({ cleanup, provisional }) => cleanup && provisional);
   const isHandled = (step: TaskStep) =>
-    !step.cleanup && step.state === "failed" && !step.provisional;
+    !step.cleanup && !isPending(step) && step.state !== "completed" && !step.provisional;
   if (isOwing && parentOf(model, task) && (task.ending?.isConfirmed || steps.some(isHandled)))
     return true;
   const isOpen = (step: TaskStep) => step.provisional && step.hasCompensated;

@@ -133,29 +133,38 @@ function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | 
 const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
   rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
 
-/** Returns whether the task's last steps include work that no finished cleanup is confirmed to have undone. */
-function needsRepeat(task: Task, later: readonly TaskStep[], compensated = false): boolean {
-  if (!compensated && later.some((one) => hasWorked(one) && !one.cleanup)) return true;
-  const isClean =
-    isFinished(task) && !later.some((one) => one.cleanup && one.state !== "completed");
-  const undone = isClean ? later.findLastIndex((step) => step.cleanup) : -1;
-  return later.some((one, i) => (hasWorked(one) ? i > undone : one.kind === "child"));
+const isHandled = (step: TaskStep) =>
+  !step.provisional && (step.state === "failed" || step.state === "canceled");
+
+function hasActed(task: Task, later: readonly TaskStep[]): boolean {
+  const timeout = later.findIndex(({ state }) => state === "timed_out");
+  return (
+    task.isDecided ||
+    task.ending?.isConfirmed ||
+    later.some((step) => step.cleanup || step.hasCompensated || isHandled(step)) ||
+    (timeout >= 0 && later.slice(timeout).some(hasWorked))
+  );
+}
+
+/** Returns whether `compensated` can be true: the task has acted, and its cleanup was not cut short. */
+function mayBeUndone(task: Task, later: readonly TaskStep[]): boolean {
+  if (later.some((one) => one.cleanup && one.state !== "completed")) return false;
+  if (task.state === "failed" && !task.ending) return hasActed(task, later);
+  return (task.state === "failed" || task.state === "canceled") && task.isDecided;
+}
+
+/** Returns whether one of the task's last steps could take effect a second time. */
+function needsRepeat(task: Task, later: readonly TaskStep[], isUndone: boolean): boolean {
+  if (later.some((one) => one.kind === "child" && !hasWorked(one))) return true;
+  const getsNewKey = (one: TaskStep) =>
+    one.kind === "run" && isHandled(one) && task.ending?.isConfirmed;
+  return !isUndone && later.some((one) => hasWorked(one) || getsNewKey(one));
 }
 
 /** Returns whether dropping the task's last steps could keep work that was undone, or lose a compensation. */
 function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boolean {
-  const isReaction = (step: TaskStep) =>
-    step.cleanup ||
-    step.hasCompensated ||
-    (!step.provisional && (step.state === "failed" || step.state === "canceled"));
-  const timeout = later.findIndex(({ state }) => state === "timed_out");
-  const hasActed =
-    task.isDecided ||
-    task.ending?.isConfirmed ||
-    later.some(isReaction) ||
-    (timeout >= 0 && later.slice(timeout).some(hasWorked));
   if (task.isAbandoned || later.some((step) => step.cleanup && step.provisional)) return true;
-  if (!hasActed) return false;
+  if (!hasActed(task, later)) return false;
   const isKept = (step: TaskStep) =>
     (step.kind === "loop" || hasWorked(step)) && !later.includes(step);
   return stepsOf(task).steps.some(isKept) || parentOf(model, task) !== undefined;
@@ -172,7 +181,8 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
-  if (!repeat && needsRepeat(task, later, body.compensated)) return { code: "precondition_failed" };
+  const isUndone = body.compensated === true && mayBeUndone(task, later);
+  if (!repeat && needsRepeat(task, later, isUndone)) return { code: "precondition_failed" };
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
@@ -181,9 +191,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   own.drop((step) => isReopened(step) && !reopen(model, step));
   for (const step of [...own.steps.filter((one) => one.provisional), ...dropped])
     abandon(model, step);
-  const cleanup = dropped.filter((step) => step.cleanup);
-  const isClean = cleanup.length > 0 && cleanup.every(({ state }) => state === "completed");
-  if (!repeat && own.steps.length === 0 && isClean) own.isOpened = false;
+  if (isUndone && own.steps.length === 0) own.isOpened = false;
   const returned = discardSignals ? [] : dropped.flatMap(({ taken }) => taken ?? []);
   own.unread = [...returned.map((one) => ({ ...one, signalId: undefined })), ...own.unread];
   own.unread.sort((a, b) => a.receivedAt - b.receivedAt);

@@ -171,8 +171,8 @@ class Tasks:
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
         task although its handler has already acted on its failure, for example by a refund.
         `repeat` lets steps take effect a second time: those of a completed task, or discarded ones
-        that no cleanup step has undone. `compensated` confirms that the cleanup steps of a failed
-        or canceled task have undone the work that `from_step` drops.
+        that were not undone. `compensated` confirms that a failed or canceled task has undone the
+        work that `from_step` drops.
         """
         return run_blocking(
             _calls.retry(

@@ -4,6 +4,7 @@
  */
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
+import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
 import { endingFlags, stepFlags } from "./column.ts";
 import {
   type EntryTest,
@@ -27,19 +28,26 @@ const roundingMs = 2;
 
 const listedStepsMax = 10;
 
+export const inProgress = "the task is in progress, perhaps after an earlier retry";
+
 const forceWarning = "force continues work that was undone, and can ship a refunded order";
 
 /** Names the steps after the failure, because only the operator knows what they have undone. */
+function actionsOf(steps: readonly StepEntry[]): string {
+  const failedAt = steps.findIndex(isHandledFailure);
+  const actions = steps.filter(
+    (step, i) =>
+      step.flags & entryFlags.hasCompensated ||
+      (hasWorked(step) && (isCleanup(step) || (failedAt >= 0 && i > failedAt))),
+  );
+  return actions.length === 0 ? "" : `, with ${listed(actions)}`;
+}
+
 export function taskHasActed(steps: readonly StepEntry[]): QueueError {
   const [first] = steps;
-  const failedAt = steps.findLastIndex((step) => isHandledFailure(step) && !isCleanup(step));
-  const actions = steps.filter(
-    (step, i) => hasWorked(step) && (isCleanup(step) || (failedAt >= 0 && i > failedAt)),
-  );
-  const how = actions.length === 0 ? "" : `, with the steps ${listed(actions)}`;
   return new QueueError(
     "precondition_failed",
-    `the task or one of its children has already acted on the failure${how}: if that was a compensation of all its work, ` +
+    `the task or one of its children has already acted on the failure${actionsOf(steps)}: if that was a compensation of all its work, ` +
       `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep with compensated, --from-step --compensated); ` +
       "only if it has undone nothing, such as an alert, continue with force" +
       (steps.some(({ child }) => child)
@@ -56,7 +64,7 @@ export const parentHasActed = new QueueError(
 
 export const taskHasCompleted = new QueueError(
   "precondition_failed",
-  "the task has completed, and its steps would take effect a second time: retry with repeat if that is intended",
+  "the task has completed, perhaps after an earlier retry, and its steps would take effect a second time: retry with repeat if that is intended",
   { field: "repeat" },
 );
 
@@ -110,7 +118,8 @@ export const quoted = ({ name }: StepEntry) => JSON.stringify(decodeStepName(nam
 
 function listed(steps: readonly StepEntry[]): string {
   const more = steps.length > listedStepsMax ? ` and ${steps.length - listedStepsMax} more` : "";
-  return steps.slice(0, listedStepsMax).map(quoted).join(", ") + more;
+  const names = steps.slice(0, listedStepsMax).map(quoted).join(", ");
+  return `the ${steps.length === 1 ? "step" : "steps"} ${names}${more}`;
 }
 
 /** Returns why a retry needs `force` to drop the task's last steps, or null. */
@@ -143,42 +152,65 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   );
 }
 
-/** Returns whether the steps include cleanup steps, all of which have completed. */
-export function hasCleanedUp(steps: readonly StepEntry[]): boolean {
-  const cleanup = steps.filter(isCleanup);
-  return cleanup.length > 0 && cleanup.every(({ state }) => state === entryState.completed);
-}
-
-/**
- * Returns why a retry needs `repeat` to drop the task's last steps, or null. Only the cleanup steps of a
- * finished task can have undone the work before them, and not that of a child which has not completed.
- */
-export function checkRepeating(dropped: readonly StepEntry[], hasFinished: boolean) {
-  const isUndone = hasFinished && hasCleanedUp(dropped);
-  const undoneUpTo = isUndone ? (dropped.findLast(isCleanup) as StepEntry).sequence : 0;
-  const work = dropped.find((step) =>
-    hasWorked(step) ? step.sequence > undoneUpTo : step.kind === entryKind.child,
+/** Returns whether a task has ended after a whole compensation, as far as the server can tell. */
+export function mayBeUndone(steps: TaskSteps, dropped: readonly StepEntry[]): boolean {
+  const { block, offset, flags } = steps;
+  const current = block.get(col.STATE, offset);
+  if (current !== taskState.failed && current !== taskState.canceled) return false;
+  const hadCleanup = current === taskState.canceled || (flags & endingFlags) !== 0;
+  return (
+    (!hadCleanup || (flags & stepFlags.isDecided) !== 0) &&
+    dropped.filter(isCleanup).every(({ state }) => state === entryState.completed) &&
+    mayCompensate(steps, dropped)
   );
-  if (!work) return null;
-  const ownCause = hasWorked(work)
-    ? "no cleanup step has undone it"
-    : "its child may have left work that was not undone, or a failed cleanup that a retry of the child finishes";
-  const cause = hasFinished ? ownCause : "the task is still in progress";
-  const text = `the step ${quoted(work)} would take effect a second time, and ${cause}: retry with repeat if that is intended`;
-  return new QueueError("precondition_failed", text, { field: "repeat" });
+}
+
+/** Returns the failed steps whose effect, if they had one, a later step or a cleanup may have undone. */
+function failuresActedOn({ flags }: TaskSteps, dropped: readonly StepEntry[]): StepEntry[] {
+  const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
+  return dropped.filter(
+    (step) =>
+      isHandledFailure(step) && (flags & stepFlags.isEndConfirmed || step.sequence < lastWork),
+  );
 }
 
 /**
- * Returns why a retry that `checkRepeating` allows needs `compensated`, or null. Only the operator knows whether
- * a cleanup step was a refund or an alert.
+ * Returns why a retry needs `repeat` or `compensated` to drop the task's last steps, or null. Only the operator
+ * knows whether a step was a refund or an alert.
  */
-export function checkUnconfirmed(dropped: readonly StepEntry[]): QueueError | null {
-  const work = dropped.filter((step) => hasWorked(step) && !isCleanup(step));
+export function checkRepeating(
+  steps: TaskSteps,
+  dropped: readonly StepEntry[],
+  isCompensated: boolean,
+) {
+  const refuse = (field: string, repeated: readonly StepEntry[], advice: string) => {
+    const text = `${listed(repeated)} could take effect a second time${advice}`;
+    return new QueueError("precondition_failed", text, { field });
+  };
+  const needsRepeat = (repeated: readonly StepEntry[], cause: string) =>
+    refuse("repeat", repeated, `, and ${cause}: retry with repeat if that is intended`);
+  const failures = new Set(
+    failuresActedOn(steps, dropped).filter(({ kind }) => kind === entryKind.run),
+  );
+  const work = dropped.filter(
+    (step) => hasWorked(step) || failures.has(step) || step.kind === entryKind.child,
+  );
   if (work.length === 0) return null;
-  const text =
-    `the steps ${listed(work)} would take effect a second time: ` +
-    `retry with compensated if the cleanup steps ${listed(dropped.filter(isCleanup))} have undone them`;
-  return new QueueError("precondition_failed", text, { field: "compensated" });
+  if (!isFinished(steps.block.get(col.STATE, steps.offset))) return needsRepeat(work, inProgress);
+  const children = work.filter((step) => step.kind === entryKind.child && !hasWorked(step));
+  if (children.length > 0)
+    return needsRepeat(
+      children,
+      "a child may have left work that was not undone, or a failed cleanup that its own retry finishes",
+    );
+  if (!mayBeUndone(steps, dropped))
+    return needsRepeat(work, "the task has not finished a compensation");
+  if (isCompensated) return null;
+  return refuse(
+    "compensated",
+    work,
+    `: retry with compensated if the task has undone its work${actionsOf(dropped)}`,
+  );
 }
 
 /**
@@ -188,16 +220,15 @@ export function checkUnconfirmed(dropped: readonly StepEntry[]): QueueError | nu
 export function keptKeysOf(steps: TaskSteps, dropped: readonly StepEntry[]): string[] | null {
   const first = dropped[0] as StepEntry;
   const isEndConfirmed = (steps.flags & stepFlags.isEndConfirmed) !== 0;
-  const lastWork = dropped.findLast(hasWorked)?.sequence ?? 0;
-  const isUndone = (step: StepEntry) =>
-    isHandledFailure(step) && (isEndConfirmed || step.sequence < lastWork);
   // A parallel step is stored when it ends, and so may merely seem to follow the first.
   const isRepeated = mayCompensate(steps, dropped)
     ? () => true
     : (step: StepEntry) =>
         step === first || (!isOpen(first) && step.startedMs + roundingMs >= first.finishedMs);
   const renewed = new Set(
-    dropped.filter((step) => (hasWorked(step) && isRepeated(step)) || isUndone(step)),
+    dropped
+      .filter((step) => hasWorked(step) && isRepeated(step))
+      .concat(failuresActedOn(steps, dropped)),
   );
   if (renewed.size === 0 && !isEndConfirmed) return null;
   const loops = [...renewed].filter(({ kind }) => kind === entryKind.loop);

@@ -34,9 +34,9 @@ import {
 import {
   checkDropping,
   checkRepeating,
-  checkUnconfirmed,
-  hasCleanedUp,
+  inProgress,
   keptKeysOf,
+  mayBeUndone,
   parentHasActed,
   quoted,
   taskHasActed,
@@ -74,7 +74,7 @@ export interface RetryOptions {
   readonly isForced: boolean;
   /** Whether steps may take effect a second time. */
   readonly repeats: boolean;
-  /** Whether the operator confirms that the dropped cleanup steps have undone the work before them. */
+  /** Whether the operator confirms that the task has undone the work that is dropped. */
   readonly isCompensated: boolean;
 }
 
@@ -191,7 +191,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
   if (current === taskState.leased) {
-    return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
+    return new QueueError("precondition_failed", `${inProgress}: wait, or cancel it first`);
   }
   // Ending the cleanup here would revive the task without asking its workflow, batch or unique key.
   if (!isFinished(current) && stepFlagsOf(block, offset) & endingFlags) {
@@ -200,13 +200,16 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   }
   const stored = new TaskSteps(state, block, offset);
   const first = stored.step(options.name);
-  if (!first) return new QueueError("not_found", "no such step", { field: "fromStep" });
+  if (!first) {
+    const hint = isFinished(current) ? "" : `: ${inProgress}`;
+    return new QueueError("not_found", `no such step${hint}`, { field: "fromStep" });
+  }
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
   const refusal =
     (options.isForced ? null : checkDropping(stored, dropped)) ??
-    (options.repeats ? null : checkRepeating(dropped, isFinished(current))) ??
-    (options.repeats || options.isCompensated ? null : checkUnconfirmed(dropped));
+    (options.repeats ? null : checkRepeating(stored, dropped, options.isCompensated));
   if (refusal) return refusal;
+  const isUndone = options.isCompensated && mayBeUndone(stored, dropped);
   const keptKeys = keptKeysOf(stored, dropped);
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
   if (rejection) return rejection;
@@ -232,8 +235,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
     return false;
   });
   // Nothing is left to undo, so a cancel before the next start must not compensate again.
-  if (!options.repeats && hasCleanedUp(dropped) && !steps.some(isStepAt))
-    steps.flags &= ~(stepFlags.isOpened | stepFlags.hasSteps);
+  if (isUndone && !steps.some(isStepAt)) steps.flags &= ~(stepFlags.isOpened | stepFlags.hasSteps);
   logDropped(steps, dropped);
   if (keptKeys) steps.countRestart(steps.restarts, keptKeys);
   for (const [wait, payload] of returned.sort(([a], [b]) => b.link - a.link)) {

@@ -153,12 +153,12 @@ export const retryTaskBody = strictObject({
   ),
   compensated: Optional(
     boolean(
-      "Confirms that the cleanup steps of a failed or canceled task have undone the work that fromStep drops; default: false",
+      "Confirms that a failed or canceled task has undone the work that fromStep drops; default: false",
     ),
   ),
   repeat: Optional(
     boolean(
-      "Whether steps may take effect a second time: those of a completed task, or dropped ones that no cleanup step has undone; default: false",
+      "Whether steps may take effect a second time: those of a completed task, or dropped ones that were not undone; default: false",
     ),
   ),
   force: Optional(

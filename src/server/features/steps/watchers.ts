@@ -247,8 +247,9 @@ function report(state: State, child: TaskPlace, watcher: StepEntry, outcome: Chi
 const isCompensatedAt: EntryTest = (row, at) =>
   isOpenFailureAt(row, at) && hasFlag(row, at, entryFlags.hasCompensated);
 
+/** Matches a failure, a timeout or a cancel on which the handler may have acted. */
 const isHandledFailureAt: EntryTest = (row, at) =>
-  isWorkAt(row, at) && stateOf(row, at) === entryState.failed && !isOpenFailureAt(row, at);
+  isWorkAt(row, at) && stateOf(row, at) > entryState.completed && !isOpenFailureAt(row, at);
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
 export function hasCompensated(state: State, task: TaskPlace): boolean {

@@ -76,7 +76,7 @@ test("a retry that is repeated while the order is in progress does not charge ag
 
 test("a retry from the first step does not repeat a charge that was not refunded", async (t) => {
   const { retry } = await startOrder(t, "throw");
-  await assert.rejects(retry({ fromStep: "open", repeat: false }), /"charge" would take effect/u);
+  await assert.rejects(retry({ fromStep: "open", repeat: false }), /"charge" could take effect/u);
   assert.equal(await retry({ fromStep: "ship", repeat: false }), "charge,ship");
 });
 
@@ -298,6 +298,47 @@ test("a cleanup step that only alerts does not permit a second charge", async (t
   assert.deepEqual(effects, ["charge", "ship"]);
 });
 
+test("nor does a hook give a new key to a charge that has timed out", async (t) => {
+  const { handle, advance, client } = await startTask(t, ({ step }) => step.run("charge", fail), {
+    config: { onFailure: succeed },
+  });
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "charge" }), {
+    field: "compensated",
+  });
+});
+
+test("a refund in an ordinary step is named, and can be confirmed", async (t) => {
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", succeed);
+    await step.run("ship", fail).finally(async () => {
+      await step.run("refund", succeed);
+      await step.run("mail", fail).catch(() => step.run("alert", succeed));
+    });
+  });
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id), /with the steps "refund", "alert"/u);
+  await client.tasks.retry(handle.id, { fromStep: "charge", compensated: true });
+});
+
+test("a cleanup that was cut short cannot be confirmed as a compensation", async (t) => {
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", succeed);
+    await refundOnError(
+      step,
+      step.run("ship", fail).finally(() => step.cleanup.run("release", succeed)),
+      fail,
+    );
+  });
+  await advance("1m");
+  await client.queues.pause("job");
+  await client.tasks.retry(handle.id);
+  await handle.cancel({ force: true });
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "charge", compensated: true }), {
+    field: "repeat",
+  });
+});
+
 test("a refund in a finished round of a loop is remembered", async (t) => {
   const { handle, advance, client } = await startTask(t, async ({ step }) => {
     await step.run("charge", succeed);
@@ -374,7 +415,7 @@ for (const hook of ["succeeded", "failed"]) {
     await client.queues.retry("job");
     await advance("1m");
     assert.equal((await handle.get()).error, "ship is down");
-    await assert.rejects(client.tasks.retry(handle.id), /with the steps .*"refund"/u);
+    await assert.rejects(client.tasks.retry(handle.id), /with the steps? .*"refund"/u);
     await client.tasks.retry(handle.id, { fromStep: "charge", compensated: true });
     await advance("1m");
     assert.equal(effects.filter((one) => one !== "alert").join(), "charge,refund,charge,ship");
@@ -396,23 +437,37 @@ test("a retry of its cleanup does not complete a task whose hook has refunded", 
   assert.deepEqual([(await handle.get()).state, ...effects], ["failed", "refund", "unlock"]);
 });
 
-test("finishing a child's refund does not continue its sibling", async (t) => {
-  const { effects, saga, call, repair } = brokenSaga();
-  const others = [childOf("pay", saga), childOf("send", (step) => step.run("send", call("send")))];
-  const { handle, advance, client } = await startTask(
-    t,
-    ({ step }) => Promise.all(others.map((child) => step.invoke(child, {}, { name: child.name }))),
-    { others },
-  );
-  await advance("1m");
-  repair();
-  await assert.rejects(client.tasks.retry(handle.id), /retry of that child/u);
-  const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
-  await client.tasks.retry(childId);
-  await advance("1m");
-  await assert.rejects(client.tasks.retry(handle.id), refused);
-  assert.deepEqual(effects, ["charge", "refund"]);
-});
+for (const cause of ["failure", "timeout"]) {
+  test(`finishing a child's refund after a ${cause} does not continue its sibling`, async (t) => {
+    const { effects, saga, call, repair } = brokenSaga();
+    async function unapproved(step: Step) {
+      await step.run("charge", () => effects.push("charge"));
+      await refundOnError(
+        step,
+        step.waitFor("approval", { timeout: "1s" }).then(fail),
+        call("refund"),
+      );
+    }
+    const others = [
+      childOf("pay", cause === "failure" ? saga : unapproved),
+      childOf("send", (step) => step.run("send", call("send"))),
+    ];
+    const { handle, advance, client } = await startTask(
+      t,
+      ({ step }) =>
+        Promise.all(others.map((child) => step.invoke(child, {}, { name: child.name }))),
+      { others },
+    );
+    await advance("1m");
+    repair();
+    await assert.rejects(client.tasks.retry(handle.id), /retry of that child/u);
+    const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
+    await client.tasks.retry(childId);
+    await advance("1m");
+    await assert.rejects(client.tasks.retry(handle.id), refused);
+    assert.deepEqual(effects, ["charge", "refund"]);
+  });
+}
 
 test("a restarted order that is canceled before it starts is not refunded again", async (t) => {
   let refunds = 0;
