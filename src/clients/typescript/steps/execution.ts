@@ -555,6 +555,8 @@ export class StepExecution implements StepListener {
   continueWith(link: StepLink, response: StepResponse): boolean {
     const { parked } = this;
     if (parked === null || !this.matches(response)) return false;
+    // The handler has ended in another execution, and only its hook is left.
+    if (response.ending?.unwound && !this.isCleanupOver) return false;
     this.link = link;
     this.parked = null;
     this.suspendedOn = null;

@@ -706,7 +706,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     const link = earlier.mayContinueAs(held) ? held.stepLink() : null;
     const opened = await link?.send("open", execution.openFields).catch(() => null);
     if (!link || !opened || !execution.continueWith(link, opened)) {
-      execution.dispose();
+      if (opened) execution.follow(opened);
+      else execution.dispose();
       return false;
     }
     earlier.continueAs(held);
