@@ -323,6 +323,7 @@ export class HttpSender {
       const response = await (direct?.send({ ...init, path: url.pathname + url.search }) ??
         request.carrier?.send(url, init) ??
         (request.isStream ? fetchStream(url, init) : fetchText(url, init)));
+      this.unresponsive.noteResponse(url);
       const { text } = response;
       const header = (name: string) => response.headers[name]?.toString() ?? null;
       return {

@@ -13,6 +13,11 @@ export class UnresponsiveNodes {
   private readonly isLive: (origin: string) => Promise<boolean>;
   /** When each origin was last found unresponsive, in monotonic ms. */
   private readonly found = new Map<string, number>();
+  /** The probes in progress. One per request would add to the overload that has made them all slow. */
+  private readonly probes = new Map<
+    string,
+    { readonly isLive: Promise<boolean>; hasResponded: boolean }
+  >();
 
   /** @param isLive - whether `/livez` responds within `constants.clientProbeMs`; never rejects */
   constructor(effects: ClientEffects, isLive: (origin: string) => Promise<boolean>) {
@@ -29,6 +34,21 @@ export class UnresponsiveNodes {
     return false;
   }
 
+  /** Any response shows that a node is alive, even if the probe waits behind a burst of connections. */
+  noteResponse(url: URL): void {
+    const probe = this.probes.size > 0 && this.probes.get(url.origin);
+    if (probe) probe.hasResponded = true;
+  }
+
+  private async responds(origin: string): Promise<boolean> {
+    const probe = this.probes.get(origin) ?? {
+      isLive: this.isLive(origin).finally(() => this.probes.delete(origin)),
+      hasResponded: false,
+    };
+    this.probes.set(origin, probe);
+    return (await probe.isLive) || probe.hasResponded;
+  }
+
   /**
    * Monitors the node of one request.
    * @param waitMs - how long the node may take before its liveness is probed
@@ -40,7 +60,7 @@ export class UnresponsiveNodes {
     let isStopped = false;
     let timer: TimerHandle;
     const probe = async (): Promise<void> => {
-      const isAlive = await this.isLive(origin);
+      const isAlive = await this.responds(origin);
       if (isStopped) return;
       if (isAlive) {
         timer = timers.after(constants.clientProbeMs, () => void probe());
