@@ -29,7 +29,9 @@ async function fill(node: ClusterNode): Promise<void> {
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ tasks }),
     });
-    const { results } = (await response.json()) as { readonly results: readonly object[] };
+    const text = await response.text();
+    assert.ok(response.ok, text);
+    const { results } = JSON.parse(text) as { readonly results: readonly object[] };
     // A busy node rejects some of them.
     made += results.filter((result) => "task" in result).length;
   }

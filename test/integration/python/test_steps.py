@@ -727,6 +727,45 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_the_failed_refund_of_a_branch_is_owed(self):
+        effects, down = [], {"ship"}
+
+        def call(name):
+            return lambda: throw(FailTask("down")) if name in down else effects.append(name)
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def ship():
+                await step.wait_for("packed")
+                await step.run("ship", call("ship"))
+
+            async def branch(*undo):
+                try:
+                    await step.wait_for(f"before {undo[0]}")
+                finally:
+                    for name in undo:
+                        await step.cleanup.run(name, call(name))
+
+            await asyncio.gather(ship(), branch("refund"), branch("release", "unlock"))
+
+        async def hook(payload, context, *_):
+            await context.step.run("alert", call("alert"))
+
+        def script():
+            for state, last in (("canceled", ["refund", "alert"]), ("failed", ["alert", "refund"])):
+                effects.clear()
+                down.add("refund")
+                self.suspended(handle := self.enqueue())
+                handle.cancel() if state == "canceled" else handle.signal("packed")
+                self.assertIn('"refund" has failed', str(self.failure_of(handle)))
+                down.remove("refund")
+                self.client.tasks.retry(handle.id)
+                self.assertEqual(self.failure_of(handle).state, state)
+                self.assertEqual(effects, ["release", "unlock", *last])
+
+        self.run_with(handler, script, on_cancel=hook, on_failure=hook)
+
     def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
         effects = []
 

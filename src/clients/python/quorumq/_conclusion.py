@@ -9,7 +9,7 @@ from ._errors import FailTask, PostponeTask, TaskFailedError
 from ._records import Json, parse_task
 from ._settlement import Settlement, failure
 from ._step_calls import StepCalls
-from ._step_errors import origin_of
+from ._step_errors import Origin, origin_of, with_origin
 from ._step_execution import YIELDED, StepExecution
 
 HandlerOutcome: TypeAlias = Settlement | BaseException | None
@@ -51,15 +51,23 @@ async def conclude(
         outcome = await _drain(calls, outcome)
     if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome, had_seen_ending):
         return await _report(calls, outcome)
+    failed = _failed_cleanup(execution, outcome)
+    if failed is not None and execution.owed:
+        # The hook waits for the step's retry after a cancel, or if that could complete the task.
+        origin = origin_of(outcome) if isinstance(outcome, BaseException) else None
+        if is_over := execution.was_refused or (origin is not None and not origin.is_cleanup):
+            await calls.on_loop(execution.confirm_ending)
+        if not is_over or (log.ending or {})["state"] == "canceled":
+            return await _report(calls, failed)
     execution.is_cleanup_over = True
     hook = hook_of(_error_of_ending(execution, log.ending or {}))
     if hook is None:
-        return _CLEANED_UP
+        return _CLEANED_UP if failed is None else await _report(calls, failed)
     await calls.on_loop(execution.begin_hook)
     try:
         with middleware():
             await calls.awaited(hook(), "the hook")
-        outcome = None
+        outcome = failed
     except BaseException as error:
         outcome = error
     outcome = await _drain(calls, outcome)
@@ -114,10 +122,20 @@ def _is_undisturbed(execution: StepExecution) -> bool:
     return not (execution.was_refused or may_have_stopped or is_final)
 
 
+def _failed_cleanup(execution: StepExecution, outcome: HandlerOutcome) -> BaseException | None:
+    """The error of a cleanup step that has ended the handler, or a branch that has outlived it."""
+    if isinstance(outcome, BaseException) and (origin_of(outcome) or Origin()).is_cleanup:
+        return outcome
+    if (step := next(iter(execution.branch_failures.values()), None)) is None:
+        return None
+    error = FailTask(f'the cleanup step "{step["name"]}" has failed: {step.get("error", "")}')
+    return with_origin(error, Origin(step["name"], is_cleanup=True))
+
+
 def _has_unwound(execution: StepExecution, error: BaseException, had_seen_ending: bool) -> bool:
-    """Whether the handler has run its cleanup. Otherwise that has failed, or its replay has."""
-    if (origin := origin_of(error)) is not None:
-        return not origin.is_cleanup
+    """Whether the handler has reached its cleanup. Otherwise its replay has failed."""
+    if origin_of(error) is not None:
+        return True
     return had_seen_ending or execution.log.is_replayed or isinstance(error, FailTask)
 
 

@@ -165,6 +165,11 @@ class StepExecution:
         self._conditions: dict[Waiter, Callable[[], bool]] = {}
         # The failures that the handler has received, to be confirmed before any new step.
         self._unconfirmed: list[str] = []
+        self._is_unwinding = False
+        self.branch_failures: dict[str, Json] = {}
+        """The cleanup steps that have failed in branches which have outlived the handler."""
+        self.owed: set[str] = set()
+        """The failed cleanup steps that stay unconfirmed, so that a retry of the task runs them."""
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -360,9 +365,12 @@ class StepExecution:
 
         if self.log.ending is not None:
             # `gather` raises the error of its first branch while the others still clean up.
-            self._phase = "open"
+            self._phase, self._is_unwinding = "open", True
+            if cause in self._unconfirmed and "cleanup" in self.log.steps.get(cause, {}):
+                self.owed.add(cause)
             self._unconfirmed = [name for name in self._unconfirmed if name != cause]
             await self.until(has_cleaned_up)
+            self._is_unwinding = False
         self._phase = "ended" if has_raised else "finishing"
         await self.until(is_drained)
         if not has_raised and (self._has_open_calls() or self._has_late_steps()):
@@ -452,11 +460,14 @@ class StepExecution:
         """The waits of a handler that has returned are dropped."""
         return call.is_awaited and (self._phase != "finishing" or call.kind in ("run", "loop"))
 
+    async def confirm_ending(self) -> None:
+        await self.request("confirm", self._confirmation())
+        self._unconfirmed, self._is_ending_confirmed = [], True
+
     async def begin_hook(self) -> None:
         """Lets a cleanup hook use the execution."""
         await self.until(lambda: not self._attempts and self._changes == 0)
-        await self.request("confirm", self._confirmation())
-        self._unconfirmed, self._is_ending_confirmed = [], True
+        await self.confirm_ending()
         for call in list(self._calls):
             self._reject(call, asyncio.CancelledError("the handler has ended"))
         self.violation, self.has_seen_ending, self._phase = None, True, "open"
@@ -513,6 +524,11 @@ class StepExecution:
         call.lead_ms = max(round((time.monotonic() - self._delivered_at) * 1000), 1)
         if not self._is_started:
             self._delivered_at = time.monotonic()
+        # Only a step that follows a branch's failure directly acts on it.
+        last, is_new = self.last_delivered, call.name not in self.log.steps
+        if self._is_unwinding and is_new and last in self.branch_failures and last in self.owed:
+            self.owed.remove(last)
+            self._unconfirmed.append(last)
         # No execution begins a step after a refusal, or before it has confirmed the failures.
         is_unbegun = self.has_seen_ending or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
@@ -821,7 +837,11 @@ class StepExecution:
             # Without the key, the attempt fails here. The handler would take it for an outcome.
             data_of(step, "result")
             del self._calls[call]
-            if step.get("provisional"):
+            if self._is_unwinding and call.is_cleanup and step["state"] == "failed":
+                self.branch_failures[call.name] = step
+                if step.get("provisional"):
+                    self.owed.add(call.name)
+            elif step.get("provisional"):
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":
                 self.last_delivered = call.name

@@ -144,7 +144,9 @@ class StepLog:
             self.grace_seconds = response.get("graceMs", 0) / 1000
             self.pinned = next((one["name"] for one in steps if one.get("pinned")), None)
             self._opened_order = max((one.get("order", 0) for one in steps), default=0)
-            self._earlier = [one for one in steps if "leadMs" in one]
+            # A hook does not wait for the calls of a handler that is not replayed.
+            is_replayed = not response.get("ending", {}).get("unwound")
+            self._earlier = [o for o in steps if "leadMs" in o and (is_replayed or "cleanup" in o)]
             self._earlier.sort(key=lambda one: -one["sequence"])
         self.ending = response.get("ending", self.ending)
         self._last_order = max(self._last_order, self.interrupted_before)

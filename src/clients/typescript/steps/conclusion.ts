@@ -10,8 +10,8 @@ import {
 } from "../errors.ts";
 import { realTimers } from "../system.ts";
 import { type StepExecution, yielded } from "./execution.ts";
-import { type Ending, fieldsOf, neverSettles } from "./link.ts";
-import { originOf } from "./step-errors.ts";
+import { type Ending, fieldsOf, neverSettles, type StoredStep } from "./link.ts";
+import { markStepError, originOf } from "./step-errors.ts";
 
 export interface HandlerOutcome {
   readonly hasThrown: boolean;
@@ -44,11 +44,20 @@ export async function conclude(
     const { hasSeenEnding } = execution;
     const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
     if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);
+    const [lost] = execution.branchFailures;
+    const failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
+    if (failure && execution.owed.size > 0) {
+      // The hook waits for the retry of an owed step after a cancel, or if that could complete the task.
+      const isOver = execution.wasRefused || origin?.isCleanup === false;
+      if (isOver) await execution.confirm();
+      if (!isOver || ending.state === "canceled") return await reported(execution, failure);
+    }
     execution.isCleanupOver = true;
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
     if (outcome.hasThrown) return await reported(execution, outcome);
+    if (failure) return await reported(execution, failure);
     await execution.leased();
     execution.leave({ kind: "cleanedUp", ending, error: errorOfEnding(execution, ending) });
     execution.dispose();
@@ -125,6 +134,15 @@ function isLastFailure({ link, log }: StepExecution, error: unknown): boolean {
   return (log.hasProgressed ? 1 : link.task.attempts) >= link.task.maxAttempts;
 }
 
+/** Stands for the error of a branch that has outlived the handler, which nothing else would receive. */
+function failureOf({ name, error = "" }: StoredStep): HandlerOutcome {
+  const thrown = new FailTask(`the cleanup step "${name}" has failed: ${error}`);
+  return {
+    hasThrown: true,
+    value: markStepError(thrown, { name, isCleanup: true, isOutOfAttempts: false }),
+  };
+}
+
 async function reported(execution: StepExecution, outcome: HandlerOutcome) {
   await report(execution, outcome.value);
   return outcome;
@@ -138,14 +156,12 @@ function isUndisturbed({ log, link, wasRefused }: StepExecution, outcome: Handle
 }
 
 /**
- * Whether the handler has run its cleanup. Otherwise that has failed, or the replay before it.
+ * Whether the handler has reached its cleanup. Otherwise the replay before it has failed.
  * @param hadSeenEnding - when it ended
  */
 function hasUnwound(execution: StepExecution, outcome: HandlerOutcome, hadSeenEnding: boolean) {
   const { hasThrown, value } = outcome;
-  if (!hasThrown) return true;
-  const origin = originOf(value);
-  if (origin !== null) return !origin.isCleanup;
+  if (!hasThrown || originOf(value) !== null) return true;
   return hadSeenEnding || execution.log.isReplayed || value instanceof FailTask;
 }
 

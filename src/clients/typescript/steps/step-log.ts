@@ -92,7 +92,11 @@ export class StepLog {
     this.restarts = response.restarts ? new Map(Object.entries(response.restarts)) : null;
     this.graceMs = response.graceMs ?? 0;
     this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
-    this.late = steps.filter(({ leadMs }) => leadMs !== undefined);
+    // A hook does not wait for the calls of a handler that is not replayed.
+    const isReplayed = !response.ending?.unwound;
+    this.late = steps.filter(
+      ({ leadMs, cleanup }) => leadMs !== undefined && (cleanup || isReplayed),
+    );
     this.late.sort((a, b) => startOf(b) - startOf(a));
     this.add(response);
     this.openedCursor = this.cursor;

@@ -706,8 +706,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     const link = earlier.mayContinueAs(held) ? held.stepLink() : null;
     const opened = await link?.send("open", execution.openFields).catch(() => null);
     if (!link || !opened || !execution.continueWith(link, opened)) {
-      if (opened) execution.follow(opened);
-      else execution.dispose();
+      if (opened?.ending?.unwound) {
+        execution.follow(opened);
+        this.parked.strand(() => execution.dispose());
+      } else execution.dispose();
       return false;
     }
     earlier.continueAs(held);
