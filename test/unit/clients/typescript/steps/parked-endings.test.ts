@@ -31,7 +31,7 @@ async function runOrders(workers: readonly WorkerSettings[]): Promise<Record<str
   const job = defineTask({
     name: "order",
     options: { maxAttempts: 3, backoffPolicy: "fixed", backoffSeconds: 5 },
-    async handler(order: Order, { step }) {
+    async handler(order: Order, { step }: HandlerContext) {
       try {
         await step.run("charge", call(order, "charge"));
         await step.sleep("pack", "1m");
