@@ -9,7 +9,8 @@ import { Ledger } from "../cluster/ledger.ts";
 import { directions } from "../fault-proxy.ts";
 
 const payloadBytes = 60_000;
-const tasksPerBatch = 100;
+/** Small, because the proxies run in this process: while it handles a batch, the leader hears no follower. */
+const tasksPerBatch = 5;
 const tasksCount = 3_400;
 /** Speed of each connection. Control and append messages have their own connections. */
 const bitsPerSecond = 10_000_000;
