@@ -70,6 +70,10 @@ export function retryFromStep(
     later.length === 0
       ? "This step is discarded and runs again, with its side effects."
       : `This step and ${plural(later.length, "later step")} are discarded and run again, with their side effects.`;
+  const effect =
+    from.cleanup && from.state === "failed"
+      ? "This cleanup step runs again, and completed steps keep their results. Make sure that no later step has replaced it."
+      : `${dropped} Earlier steps keep their results.${hasChildren ? " The unfinished child tasks of discarded steps are canceled." : ""}`;
   const retry = async (confirmed: object = {}) => {
     // Not repeated automatically, because a repeat would discard the step's new result too.
     const body = { fromStep: from.name, ...confirmed };
@@ -89,7 +93,7 @@ export function retryFromStep(
   };
   openDialog({
     title: `Retry from ${from.name}?`,
-    text: `${dropped} Earlier steps keep their results.${hasChildren ? " The unfinished child tasks of discarded steps are canceled." : ""}`,
+    text: effect,
     action: "Retry",
     isDangerous: true,
     run: () => retry().catch(askToConfirm),

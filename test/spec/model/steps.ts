@@ -73,8 +73,9 @@ function retryFinished(model: Model, task: Task, force = false): Expected {
   if (task.state === "deleted") return { code: "not_found" };
   if (!isFinished(task)) return { code: "precondition_failed" };
   const isOver = (hasCompensated(model, task) || task.isAbandoned) && task.state !== "completed";
-  if (!force && isOver && stepsOf(task).steps.some((step) => step.cleanup && step.provisional))
-    return finishCleanup(model, task);
+  const isCutShort = task.ending?.isConfirmed && !task.isDecided;
+  const isOwed = stepsOf(task).steps.some((step) => step.cleanup && step.provisional);
+  if (!force && isOver && (isOwed || isCutShort)) return finishCleanup(model, task);
   if (!force || task.state === "completed") return rerunOne(model, task, force) ?? { id: task.id };
   const refusal = rerunKeepingSteps(model, task, force);
   if (refusal) return refusal;
@@ -85,11 +86,12 @@ function retryFinished(model: Model, task: Task, force = false): Expected {
 }
 
 /** A task whose work must not continue runs again only for its failed cleanup steps. */
-function finishCleanup(model: Model, task: Task): Expected {
-  const { ending, isDecided, isAbandoned } = task;
+function finishCleanup(model: Model, task: Task, named?: TaskStep): Expected {
+  const { ending, isAbandoned } = task;
   const refusal = rerunKeepingSteps(model, task);
   if (refusal) return refusal;
-  Object.assign(task, { isDecided, isAbandoned });
+  Object.assign(task, { isAbandoned });
+  if (named) named.provisional = true;
   task.ending = { state: "canceled", failureReason: undefined, ...ending, isConfirmed: true };
   task.ending.isFinal = true;
   stepsOf(task).retriedForCleanupIn = model.step;
@@ -164,6 +166,8 @@ function needsRepeat(task: Task, later: readonly TaskStep[], isUndone: boolean):
 /** Returns whether dropping the task's last steps could keep work that was undone, or lose a compensation. */
 function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boolean {
   if (task.isAbandoned || later.some((step) => step.cleanup && step.provisional)) return true;
+  const isOver = task.isDecided || task.ending?.isConfirmed;
+  if (isOver && later.some((step) => step.cleanup && step.state === "failed")) return true;
   if (!hasActed(task, later)) return false;
   const isKept = (step: TaskStep) =>
     (step.kind === "loop" || hasWorked(step)) && !later.includes(step);
@@ -178,6 +182,12 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   const first = own.named(fromStep);
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
   if (task.state === "deleted" || !first) return { code: "not_found" };
+  const isFailedCleanup = first.cleanup && first.state === "failed";
+  if (isFailedCleanup && !force && isFinished(task) && task.state !== "completed") {
+    if (first.provisional) return retryFinished(model, task);
+    if (hasCompensated(model, task) || task.isAbandoned || task.ending?.isConfirmed)
+      return finishCleanup(model, task, first);
+  }
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };

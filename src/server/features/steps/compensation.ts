@@ -62,6 +62,17 @@ export const parentHasActed = new QueueError(
     `to start over, retry the parent from its first step (fromStep, --from-step); ${forceWarning}`,
 );
 
+/** Adds to the refusal of a retry how to finish the task's cleanup, if that has failed. */
+export function withFailedCleanup(error: QueueError, steps: readonly StepEntry[]): QueueError {
+  const failed = steps.filter(isFailedCleanup);
+  if (failed.length === 0) return error;
+  return new QueueError(
+    error.code,
+    `the cleanup has failed in ${listed(failed)}: unless a later step has replaced a failed one, ` +
+      `retry from it (fromStep, --from-step), which repeats no work; otherwise, ${error.message}`,
+  );
+}
+
 export const taskHasCompleted = new QueueError(
   "precondition_failed",
   "the task has completed, perhaps after an earlier retry, and its steps would take effect a second time: retry with repeat if that is intended",
@@ -92,9 +103,12 @@ function hasWorked({ kind, state, count }: StepEntry): boolean {
   return (kind === entryKind.run || kind === entryKind.child) && state === entryState.completed;
 }
 
-const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
+export const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
 
 const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
+
+export const isFailedCleanup = (step: StepEntry) =>
+  isCleanup(step) && step.state === entryState.failed;
 
 const isHandledFailure = (step: StepEntry) =>
   (step.state === entryState.failed || step.state === entryState.canceled) && !isOpenFailure(step);
@@ -127,14 +141,17 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   const { flags } = steps;
   const first = dropped[0] as StepEntry;
   if (flags & stepFlags.isAbandoned) return parentHasActed;
-  const owed = dropped.find((step) => isCleanup(step) && isOpenFailure(step));
+  const isOver = flags & (stepFlags.isDecided | stepFlags.isEndConfirmed);
+  const owed = dropped.find((step) =>
+    isOpenFailure(step) ? isCleanup(step) : isOver && isFailedCleanup(step),
+  );
   if (owed)
     return refusal(
-      `the cleanup step ${quoted(owed)} has failed: retry without fromStep to finish it, or with force to drop it`,
+      `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step has replaced it; force drops it`,
     );
   if (first.flags & entryFlags.isCleanup && flags & endingFlags)
     return refusal(
-      "the step belongs to the cleanup, and the work would continue after its compensation: retry from the first step",
+      "the step belongs to the cleanup and has not failed, so there is nothing to repeat",
     );
   if (!mayCompensate(steps, dropped)) return null;
   const isKeptWork = (step: StepEntry) =>

@@ -35,12 +35,15 @@ import {
   checkDropping,
   checkRepeating,
   inProgress,
+  isFailedCleanup,
+  isOpenFailure,
   keptKeysOf,
   mayBeUndone,
   parentHasActed,
   quoted,
   taskHasActed,
   taskHasCompleted,
+  withFailedCleanup,
 } from "./compensation.ts";
 import { wouldRepeat } from "./ending.ts";
 import {
@@ -79,9 +82,13 @@ export interface RetryOptions {
 }
 
 function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boolean): QueueError {
-  if (flags & stepFlags.isAbandoned) return parentHasActed;
-  if (flags !== 0 && hasCompensated(state, task))
-    return taskHasActed(directoryOf(state, task).select(isStepAt));
+  if (flags !== 0 && isOver(state, task)) {
+    const steps = directoryOf(state, task).select(isStepAt);
+    return withFailedCleanup(
+      flags & stepFlags.isAbandoned ? parentHasActed : taskHasActed(steps),
+      steps,
+    );
+  }
   const heldBy = holderIdOf(state, task);
   if (heldBy !== null) {
     const text = `the task ${heldBy} holds the unique key: retry when it has released the key`;
@@ -102,7 +109,10 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
   if (!options.repeats && wouldRepeat(state, block, offset)) return taskHasCompleted;
-  if (options.name !== "") return retryFromStep(state, task, options);
+  const undo = failedCleanupOf(state, task, options);
+  if (undo && !isOpenFailure(undo))
+    return retryKeepingSteps(state, task, false) ?? repeatCleanupStep(state, task, undo);
+  if (!undo && options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
     const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;
     return new QueueError("precondition_failed", message);
@@ -116,17 +126,44 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset), isForced);
 }
 
-/** Returns whether a cleanup step has failed in a task whose work must not continue. */
+/** Returns whether the work of a task must not continue. */
+const isOver = (state: State, task: TaskPlace) =>
+  (stepFlagsOf(task.block, task.offset) & unretriableFlags) !== 0 || hasCompensated(state, task);
+
+/** Returns whether such a task has a failed cleanup step, or a cleanup that was cut short. */
 function owesOnlyCleanup(state: State, task: TaskPlace): boolean {
-  const { block, offset } = task;
-  const isOver = stepFlagsOf(block, offset) & unretriableFlags || hasCompensated(state, task);
-  return Boolean(isOver) && new TaskSteps(state, block, offset).some(isOwedAt);
+  if (!isOver(state, task)) return false;
+  const steps = new TaskSteps(state, task.block, task.offset);
+  const { isEndConfirmed, isDecided } = stepFlags;
+  return (steps.flags & (isEndConfirmed | isDecided)) === isEndConfirmed || steps.some(isOwedAt);
+}
+
+/** Returns the step that a retry names, if that is a failed cleanup step which it repeats without dropping any. */
+function failedCleanupOf(state: State, task: TaskPlace, { name, isForced }: RetryOptions) {
+  const current = task.block.get(col.STATE, task.offset);
+  if (name === "" || isForced || !isFinished(current) || current === taskState.completed)
+    return null;
+  const steps = new TaskSteps(state, task.block, task.offset);
+  const step = steps.step(name);
+  if (!step || !isFailedCleanup(step)) return null;
+  const hasCleanedUp = steps.flags & stepFlags.isEndConfirmed || isOver(state, task);
+  return hasCleanedUp || isOpenFailure(step) ? step : null;
+}
+
+/** Reopens a failure that other steps have followed. Only the operator knows that none was its fallback. */
+function repeatCleanupStep(state: State, task: TaskPlace, { name }: StepEntry): null {
+  const steps = new TaskSteps(state, task.block, task.offset);
+  steps.updateStep(name, (step) => {
+    step.flags |= entryFlags.isProvisional;
+  });
+  steps.commit();
+  return continueCleanup(state, task);
 }
 
 /** Lets only the cleanup steps of a retried task run. Unless it was in a cleanup, it then ends as canceled. */
 function continueCleanup(state: State, { block, offset }: TaskPlace): null {
   const { endsCanceled, isEndConfirmed, isRetried, hasChildren } = stepFlags;
-  const flags = stepFlagsOf(block, offset) & ~unsettledFlags;
+  const flags = stepFlagsOf(block, offset) & ~(unsettledFlags | stepFlags.isDecided);
   const ending = flags & endingFlags || endsCanceled;
   setStepColumns(state, block, offset, flags | ending | isEndConfirmed | isRetried);
   const steps = new TaskSteps(state, block, offset);

@@ -145,7 +145,7 @@ export const keyedSignalBody = strictObject({
 export const retryTaskBody = strictObject({
   fromStep: Optional(
     stepNameField(
-      "The first step to run again, with all later ones; without it the task must have finished",
+      "The first step to run again, with all later ones unless it is a failed cleanup step; without it the task must have finished",
     ),
   ),
   discardSignals: Optional(
