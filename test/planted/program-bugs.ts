@@ -36,7 +36,7 @@ const bugs: readonly Planted[] = [
     id: "PG5",
     what: "a retry continues work that has been compensated",
     file: execution,
-    find: " else if (step.provisional) this.unconfirmed.push(step.name);",
+    find: "if (step.provisional) this.unconfirmed.push(step.name);",
     put: "",
   },
   {

@@ -747,7 +747,12 @@ class AsyncStepTest(StepCase):
                     for name in undo:
                         await step.cleanup.run(name, call(name))
 
-            await asyncio.gather(ship(), branch("refund"), branch("release", "unlock"))
+            try:
+                await asyncio.gather(ship(), branch("refund"))
+            finally:
+                if "outer" in down:
+                    await step.cleanup.wait_for("released")
+                    await step.cleanup.run("unlock", call("unlock"))
 
         async def hook(payload, context, *_):
             await context.step.run("alert", call("alert"))
@@ -762,7 +767,22 @@ class AsyncStepTest(StepCase):
                 down.remove("refund")
                 self.client.tasks.retry(handle.id)
                 self.assertEqual(self.failure_of(handle).state, state)
-                self.assertEqual(effects, ["release", "unlock", *last])
+                self.assertEqual(effects, last)
+
+            # The handler outlives the branch, and begins a step that could be a fallback.
+            effects.clear()
+            down.update(("refund", "outer"))
+            self.suspended(handle := self.enqueue())
+            handle.cancel()
+            self.suspended(handle)
+            handle.signal("released")
+            self.assertIn('"refund" has failed', str(self.failure_of(handle)))
+            down.remove("refund")
+            with self.assertRaisesRegex(QuorumQError, "fromStep"):
+                self.client.tasks.retry(handle.id)
+            self.client.tasks.retry(handle.id, from_step="refund")
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+            self.assertEqual(effects, ["unlock", "alert", "refund"])
 
         self.run_with(handler, script, on_cancel=hook, on_failure=hook)
 

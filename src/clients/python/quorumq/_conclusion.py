@@ -52,7 +52,7 @@ async def conclude(
     if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome, had_seen_ending):
         return await _report(calls, outcome)
     failed = _failed_cleanup(execution, outcome)
-    if failed is not None and execution.owed:
+    if failed is not None and execution.owes_cleanup:
         # The hook waits for the step's retry after a cancel, or if that could complete the task.
         origin = origin_of(outcome) if isinstance(outcome, BaseException) else None
         if is_over := execution.was_refused or (origin is not None and not origin.is_cleanup):
@@ -123,7 +123,7 @@ def _is_undisturbed(execution: StepExecution) -> bool:
 
 
 def _failed_cleanup(execution: StepExecution, outcome: HandlerOutcome) -> BaseException | None:
-    """The error of a cleanup step that has ended the handler, or a branch that has outlived it."""
+    """The error of a cleanup step that has ended the handler, or that `gather` may have lost."""
     if isinstance(outcome, BaseException) and (origin_of(outcome) or Origin()).is_cleanup:
         return outcome
     if (step := next(iter(execution.branch_failures.values()), None)) is None:

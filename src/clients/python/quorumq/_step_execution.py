@@ -166,10 +166,12 @@ class StepExecution:
         # The failures that the handler has received, to be confirmed before any new step.
         self._unconfirmed: list[str] = []
         self._is_unwinding = False
+        # Whether several branches have been active since a step was refused.
+        self._ends_in_branches = False
         self.branch_failures: dict[str, Json] = {}
-        """The cleanup steps that have failed in branches which have outlived the handler."""
-        self.owed: set[str] = set()
-        """The failed cleanup steps that stay unconfirmed, so that a retry of the task runs them."""
+        """The cleanup steps that have failed beside other branches, whose errors may be lost."""
+        self.owes_cleanup = False
+        """Whether a failed cleanup step stays unconfirmed, so that a retry of the task runs it."""
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -366,10 +368,9 @@ class StepExecution:
         if self.log.ending is not None:
             # `gather` raises the error of its first branch while the others still clean up.
             self._phase, self._is_unwinding = "open", True
-            if cause in self._unconfirmed and "cleanup" in self.log.steps.get(cause, {}):
-                self.owed.add(cause)
-            self._unconfirmed = [name for name in self._unconfirmed if name != cause]
+            self._leave_unconfirmed(cause)
             await self.until(has_cleaned_up)
+            self._leave_unconfirmed(*self.branch_failures)
             self._is_unwinding = False
         self._phase = "ended" if has_raised else "finishing"
         await self.until(is_drained)
@@ -410,6 +411,12 @@ class StepExecution:
         await self.until(lambda: self._changes == 0)
         self.is_cleanup_over = not compensates()
         return not self.is_cleanup_over
+
+    def _leave_unconfirmed(self, *names: str | None) -> None:
+        """Notes that no later step acts on these failures."""
+        left = [name for name in self._unconfirmed if name in names]
+        self.owes_cleanup |= any("cleanup" in self.log.steps.get(name, {}) for name in left)
+        self._unconfirmed = [name for name in self._unconfirmed if name not in names]
 
     @property
     def _compensation_seconds(self) -> float:
@@ -524,11 +531,6 @@ class StepExecution:
         call.lead_ms = max(round((time.monotonic() - self._delivered_at) * 1000), 1)
         if not self._is_started:
             self._delivered_at = time.monotonic()
-        # Only a step that follows a branch's failure directly acts on it.
-        last, is_new = self.last_delivered, call.name not in self.log.steps
-        if self._is_unwinding and is_new and last in self.branch_failures and last in self.owed:
-            self.owed.remove(last)
-            self._unconfirmed.append(last)
         # No execution begins a step after a refusal, or before it has confirmed the failures.
         is_unbegun = self.has_seen_ending or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
@@ -837,11 +839,12 @@ class StepExecution:
             # Without the key, the attempt fails here. The handler would take it for an outcome.
             data_of(step, "result")
             del self._calls[call]
-            if self._is_unwinding and call.is_cleanup and step["state"] == "failed":
+            if self.was_refused and (not call.is_cleanup or any(c.is_cleanup for c in self._calls)):
+                self._ends_in_branches = True
+            is_branch = self._is_unwinding or self._ends_in_branches
+            if is_branch and call.is_cleanup and step["state"] == "failed":
                 self.branch_failures[call.name] = step
-                if step.get("provisional"):
-                    self.owed.add(call.name)
-            elif step.get("provisional"):
+            if step.get("provisional"):
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":
                 self.last_delivered = call.name

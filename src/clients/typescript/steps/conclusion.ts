@@ -47,7 +47,7 @@ export async function conclude(
     const [lost] = execution.branchFailures;
     const failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
-    if (failure && execution.owed.size > 0) {
+    if (failure && execution.owesCleanup) {
       // The hook waits for the retry of an owed step after a cancel, or if that could complete the task.
       const isOver = execution.wasRefused || origin?.isCleanup === false;
       if (isOver) await execution.confirm();
@@ -134,7 +134,7 @@ function isLastFailure({ link, log }: StepExecution, error: unknown): boolean {
   return (log.hasProgressed ? 1 : link.task.attempts) >= link.task.maxAttempts;
 }
 
-/** Stands for the error of a branch that has outlived the handler, which nothing else would receive. */
+/** Stands for the error of a branch, which a `Promise.all` that has rejected would discard. */
 function failureOf({ name, error = "" }: StoredStep): HandlerOutcome {
   const thrown = new FailTask(`the cleanup step "${name}" has failed: ${error}`);
   return {

@@ -110,10 +110,10 @@ export class StepExecution implements StepListener {
   private readonly loops = new Map<string, StepPromise>();
   /** The failures that the handler has received, and that the server must confirm before any new step. */
   private unconfirmed: string[] = [];
-  /** The cleanup steps that have failed in branches which have outlived the handler. Nothing awaits those. */
+  /** The cleanup steps that have failed beside other branches, so that the handler may never get their errors. */
   readonly branchFailures: StoredStep[] = [];
-  /** The failed cleanup steps that stay unconfirmed, so that a retry of the task runs them. */
-  readonly owed = new Set<string>();
+  /** Whether a failed cleanup step stays unconfirmed, so that a retry of the task runs it. */
+  owesCleanup = false;
   private isEndingConfirmed = false;
   /** Resolves when the execution has a lease again. Null while it has one. */
   private parked: { readonly promise: Promise<void>; resolve(): void } | null = null;
@@ -154,6 +154,8 @@ export class StepExecution implements StepListener {
   private isUnwinding = false;
   /** Whether a branch may still work on an outcome when another has ended the handler. */
   private isParallel = false;
+  /** Whether several branches have been active since a step was refused. */
+  private endsInBranches = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
@@ -178,10 +180,6 @@ export class StepExecution implements StepListener {
     const isPrompt = this.isInDeliveryTurn && !isFirst;
     const leadMs = isPrompt ? 0 : this.link.effects.clock.monotonicMs() - this.deliveredMs;
     const isLate = isFirst ? leadMs >= 1 : !isPrompt;
-    // Only a step that follows such a failure directly acts on it. Later ones belong to other branches.
-    const follows = this.isUnwinding && this.branchFailures.at(-1)?.name === this.lastDelivered;
-    if (follows && !this.log.get(spec.name) && this.owed.delete(this.lastDelivered))
-      this.unconfirmed.push(this.lastDelivered);
     // No execution begins a step after a refusal, or before it has confirmed the failures.
     const isUnbegun = this.hasSeenEnding || this.unconfirmed.length > 0;
     const afterOrder = isUnbegun ? Number.POSITIVE_INFINITY : this.receivedOrder;
@@ -368,14 +366,19 @@ export class StepExecution implements StepListener {
     if (!this.mayHaveBranches) return;
     // A branch without steps can end the handler with its own error, or through the abort signal.
     this.isParallel ||= isForeign || this.link.usesSignal;
-    if (cause && this.log.get(cause)?.cleanup && this.unconfirmed.includes(cause))
-      this.owed.add(cause);
-    this.unconfirmed = this.unconfirmed.filter((name) => name !== cause);
+    if (cause) this.leaveUnconfirmed(cause);
     this.phase = "open";
     this.isUnwinding = true;
     await this.untilQuiet((call) => call.isBusy || call.isDeliverable || this.waitsFor(call));
     this.isUnwinding = false;
     this.phase = "closed";
+    for (const { name } of this.branchFailures) this.leaveUnconfirmed(name);
+  }
+
+  /** Notes that no later step acts on a failure. */
+  private leaveUnconfirmed(name: string): void {
+    if (this.log.get(name)?.cleanup && this.unconfirmed.includes(name)) this.owesCleanup = true;
+    this.unconfirmed = this.unconfirmed.filter((other) => other !== name);
   }
 
   /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
@@ -872,10 +875,12 @@ export class StepExecution implements StepListener {
     const step = call.step as StoredStep;
     this.calls.delete(call);
     this.isParallel ||= this.calls.size > 0 || this.isUnwinding || this.phase === "probing";
-    if (this.isUnwinding && call.spec.isCleanup && step.state === "failed") {
+    const { isCleanup } = call.spec;
+    if (this.wasRefused)
+      this.endsInBranches ||= isCleanup ? this.some(({ spec }) => spec.isCleanup) : call.isAwaited;
+    if (isCleanup && step.state === "failed" && (this.isUnwinding || this.endsInBranches))
       this.branchFailures.push(step);
-      if (step.provisional) this.owed.add(step.name);
-    } else if (step.provisional) this.unconfirmed.push(step.name);
+    if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
     this.receivedOrder = Math.max(this.receivedOrder, call.order);
     this.outputPart = `after:${step.name}`;

@@ -83,8 +83,9 @@ for (const ending of ["canceled", "failed"]) {
       const call =
         (name: string) =>
         ({ attempt }: StepContext) => {
+          // The refund fails last. A step that began after it could be its fallback.
+          if (name === "refund" && attempt === 1) throw new Error("busy");
           if (isDown && (name === "refund" || name === "ship")) throw new FailTask("down");
-          if (name === "release" && attempt === 1) throw new Error("busy");
           effects.push(name);
         };
       const handler = ({ step }: HandlerContext) => {

@@ -1,0 +1,206 @@
+/**
+ * Crosses the shapes of a compensation with the ways in which it can fail. A failed cleanup step always fails its
+ * task, and an operator who follows the errors finishes it: each undo takes effect once, and nothing ships.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  defineTask,
+  FailTask,
+  type HandlerContext,
+  type QuorumQError,
+} from "../../../../../src/clients/typescript/index.ts";
+import { createTestServer } from "../../../../../src/testing/index.ts";
+import { startTask } from "./harness.ts";
+
+type Step = HandlerContext["step"];
+type Action = () => Promise<unknown>;
+type Actions = Record<"work" | "wait" | "refund" | "unlock", Action>;
+
+const shapes = {
+  sequence: ({ work, refund, unlock }) => work().finally(() => refund().then(unlock)),
+  finally: ({ work, refund, unlock }) => work().finally(refund).finally(unlock),
+  all: ({ work, refund, unlock }) => work().finally(() => Promise.all([refund(), unlock()])),
+  branches: ({ work, wait, refund, unlock }) =>
+    Promise.all([work().finally(unlock), wait().finally(refund)]),
+  "finally in a branch": ({ work, wait, refund, unlock }) =>
+    Promise.all([work(), wait().finally(refund).finally(unlock)]),
+  "finally around branches": ({ work, wait, refund, unlock }) =>
+    Promise.all([work(), wait().finally(refund)]).finally(unlock),
+} satisfies Record<string, (actions: Actions) => Promise<unknown>>;
+
+const orders = (Object.keys(shapes) as (keyof typeof shapes)[]).flatMap((shape) =>
+  ["failure", "cancel"].flatMap((cause) =>
+    ["refund", "unlock", "refund unlock"].flatMap((down) =>
+      ["refund", "unlock"].map((slow) => ({ shape, cause, down, slow })),
+    ),
+  ),
+);
+type Order = (typeof orders)[number];
+
+for (const [parkedExecutions, hasHooks] of [
+  [0, true],
+  [100, false],
+] as const) {
+  test(`a failed cleanup can be finished (${parkedExecutions} parked, hooks: ${hasHooks})`, async (t) => {
+    const effects = orders.map((): string[] => []);
+    let isDown = true;
+    const hook = (i: number, { step }: HandlerContext) =>
+      step.run("alert", () => effects[i]?.push("alert"));
+    const job = defineTask({
+      name: "order",
+      options: { maxAttempts: 3, backoffPolicy: "fixed", backoffSeconds: 5 },
+      async handler(i: number, { step }: HandlerContext) {
+        const { shape, down, slow } = orders[i] as Order;
+        const call = (name: string, attempt = 0) => {
+          if (name === slow && attempt === 1) throw new Error("busy");
+          if (isDown && `ship ${down}`.includes(name)) throw new FailTask(`${name} is down`);
+          effects[i]?.push(name);
+        };
+        const undo = (name: string) => async () =>
+          await step.cleanup.run(name, ({ attempt }) => call(name, attempt));
+        await step.run("charge", () => call("charge"));
+        await shapes[shape]({
+          work: () => step.sleep("pack", "1m").then(() => step.run("ship", () => call("ship"))),
+          wait: () => step.waitFor("delivered"),
+          refund: undo("refund"),
+          unlock: undo("unlock"),
+        });
+      },
+      ...(hasHooks && { onCancel: hook, onFailure: hook }),
+    });
+    const { client, advance, close } = await createTestServer();
+    t.after(close);
+    await client.createWorker({ tasks: [job], concurrency: 100, parkedExecutions }).start();
+    const handles = await Promise.all(orders.map((_, i) => client.tasks.enqueue(job, i)));
+    await advance("1s");
+    for (const [i, handle] of handles.entries())
+      if (orders[i]?.cause === "cancel") await handle.cancel();
+    await advance("10m");
+    for (const [i, handle] of handles.entries())
+      assert.equal((await handle.get()).state, "failed", JSON.stringify(orders[i]));
+
+    isDown = false;
+    for (let round = 0; round < 2; round++) {
+      for (const { id } of handles)
+        await client.tasks.retry(id).catch(({ code, message }: QuorumQError) => {
+          assert.equal(code, "precondition_failed");
+          const fromStep = /has failed in the steps? "(\w+)"/u.exec(message)?.[1];
+          return fromStep ? client.tasks.retry(id, { fromStep }) : undefined;
+        });
+      await advance("10m");
+    }
+    const expected = `${hasHooks ? "alert," : ""}charge,refund,unlock`;
+    const outcomes = orders.map((order, i) => ({ ...order, effects: effects[i]?.sort().join() }));
+    assert.deepEqual(
+      outcomes.filter((one) => one.effects !== expected),
+      [],
+    );
+  });
+}
+
+const fail = () => Promise.reject(new FailTask("down"));
+const succeed = () => undefined;
+
+/** Returns a saga whose refund fails until `repair` is called, and is followed by an unlock. */
+function brokenSaga(refundsInChild = false) {
+  const effects: string[] = [];
+  let isDown = true;
+  const refund = () => (isDown ? fail() : effects.push("refund"));
+  const child = defineTask({
+    name: "refund",
+    handler: (_: object, { step }: HandlerContext) => step.run("refund", refund),
+  });
+  async function saga({ step }: HandlerContext) {
+    await step.run("charge", () => effects.push("charge"));
+    await step
+      .run("ship", () => (isDown ? fail() : effects.push("ship")))
+      .finally(() =>
+        refundsInChild
+          ? step.cleanup.invoke(child, {}, { name: "refund" })
+          : step.cleanup.run("refund", refund),
+      )
+      .finally(() => step.cleanup.run("unlock", () => effects.push("unlock")));
+  }
+  const repair = () => {
+    isDown = false;
+  };
+  return { effects, saga, child, repair };
+}
+
+test("a retry from a failed cleanup child runs that child again", async (t) => {
+  const { effects, saga, child, repair } = brokenSaga(true);
+  const { handle, advance, client } = await startTask(t, saga, { others: [child] });
+  await advance("1m");
+  repair();
+  const restart = client.tasks.retry(handle.id, { fromStep: "charge", repeat: true });
+  await assert.rejects(restart, /"refund" has failed: retry from that step/u);
+  await client.tasks.retry(handle.id, { fromStep: "refund" });
+  await advance("1m");
+  assert.deepEqual(effects, ["charge", "unlock", "refund"]);
+});
+
+for (const isChild of [false, true]) {
+  test(`a refund stays owed if its retry is canceled (in a child: ${isChild})`, async (t) => {
+    const { effects, saga, repair } = brokenSaga();
+    const pay = defineTask({ name: "pay", handler: (_: object, context) => saga(context) });
+    const parent = ({ step }: HandlerContext) =>
+      step.invoke(pay, {}, { name: "pay" }).catch(succeed);
+    const { handle, advance, client } = await startTask(t, isChild ? parent : saga, {
+      others: [pay],
+    });
+    await advance("1m");
+    const id = isChild ? String((await client.tasks.getStep(handle.id, "pay")).childId) : handle.id;
+    const queue = isChild ? "pay" : "job";
+    await assert.rejects(client.tasks.retry(id), /cleanup has failed in the step "refund"/u);
+    await client.queues.pause(queue);
+    await client.tasks.retry(id, { fromStep: "refund" });
+    await client.tasks.cancel(id, { force: true });
+    await assert.rejects(client.tasks.retry(id, { fromStep: "charge", compensated: true }));
+    repair();
+    await client.queues.resume(queue);
+    await client.tasks.retry(id);
+    await advance("1m");
+    assert.deepEqual(effects, ["charge", "unlock", "refund"]);
+  });
+}
+
+const withFallback = ({ cleanup }: Step) =>
+  cleanup.run("refund", fail).catch(() => cleanup.run("credit", succeed));
+
+const cancels: [string, string, (step: Step) => Promise<unknown>][] = [
+  [
+    "a fallback long before it",
+    "canceled",
+    (step) =>
+      Promise.all([withFallback(step), step.cleanup.sleep("pause", "1s")]).then(() =>
+        step.waitFor("a"),
+      ),
+  ],
+  [
+    "a fallback after a race",
+    "canceled",
+    (step) =>
+      Promise.race([step.waitFor("a"), step.waitFor("b")]).finally(() => withFallback(step)),
+  ],
+  [
+    "a refund that fails while the handler works outside steps",
+    "failed",
+    (step) => {
+      const [first, second] = [step.waitFor("a"), step.waitFor("b")];
+      const branch = second.finally(() => step.cleanup.run("refund", fail));
+      return Promise.all([first, branch]).finally(() => branch.catch(succeed));
+    },
+  ],
+];
+
+for (const [name, state, handler] of cancels) {
+  test(`a cancel with ${name} leaves the task ${state}`, async (t) => {
+    const worker = { parkedExecutions: 0 };
+    const { handle, advance } = await startTask(t, ({ step }) => handler(step), { worker });
+    await advance("1m");
+    await handle.cancel();
+    await advance("1m");
+    assert.equal((await handle.get()).state, state);
+  });
+}
