@@ -272,10 +272,20 @@ class TaskCheck {
       const pending = reference.pending.filter(({ isLoop }) => !isLoop);
       const missed = pending.find(({ isCleanup, name }) => isCleanup && !this.hasFinished(name));
       if (missed) this.differ("a compensation did not run", missed.name);
-      const next = pending.find(({ isCleanup }) => !isCleanup);
-      if (!next || !reference.settle(this.loopEndingBefore(next) ?? next, canceled)) return;
+      const work = pending.filter(({ isCleanup }) => !isCleanup);
+      const [next] = work;
+      if (!next) return;
+      const hasCompleted = work.some((call) => this.completeUnseen(call));
+      if (!hasCompleted && !reference.settle(this.loopEndingBefore(next) ?? next, canceled)) return;
       await this.proceed();
     }
+  }
+
+  /** A step that has completed is never refused, even if it was in a `Promise.all` whose end is not recorded. */
+  private completeUnseen(call: ReferenceCall): boolean {
+    if (this.task.state !== "failed" || !this.task.completed.includes(call.name)) return false;
+    const outcome = call.outcomes().find((one) => "value" in one);
+    return outcome !== undefined && this.reference.settle(call, describeOutcome(outcome));
   }
 
   /** Returns the loop of a call whose round has not begun, and which a failure may end before that. */

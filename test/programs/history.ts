@@ -55,6 +55,8 @@ export interface FinalTask {
   readonly state: string;
   /** The names of its stored steps. Null if it has completed. */
   readonly steps: readonly string[] | null;
+  /** Those of them that have completed. */
+  readonly completed: readonly string[];
   readonly result?: unknown;
   readonly error?: string | undefined;
 }

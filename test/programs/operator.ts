@@ -79,6 +79,8 @@ export class Operator {
         job: payload as Job,
         state,
         steps: stored?.steps.map(({ name }) => name) ?? null,
+        completed:
+          stored?.steps.flatMap((one) => (one.state === "completed" ? one.name : [])) ?? [],
         result: found?.result?.result,
         error,
       });

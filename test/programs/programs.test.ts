@@ -105,6 +105,15 @@ test("a branch compensates that has not called a step when another fails", async
   await assertAgrees(await runTrial({ ...calm, programs: [{ body: all }] }));
 });
 
+test("a branch that swallows its refusal does not compensate a completed step", async () => {
+  const wait: Node = { kind: "sleep", id: 4, ms: 8000 };
+  const ignored: Node = { kind: "try", body: wait, catch: { kind: "seq", nodes: [] } };
+  const all: Node = { kind: "all", id: 2, nodes: [{ kind: "run", id: 3 }, ignored] };
+  const branch: Node = { kind: "try", body: all, catch: { kind: "run", id: 5, cleanup: true } };
+  const body: Node = { kind: "race", id: 1, nodes: [branch, failing(6)] };
+  await assertAgrees(await runTrial({ ...calm, programs: [{ body }] }));
+});
+
 test("a cancel does not reach a branch whose round is being checkpointed", async () => {
   const undo: Node = { kind: "run", id: 4, cleanup: true };
   const loser: Node = { kind: "try", body: { kind: "sleep", id: 3, ms: 45_000 }, finally: undo };
