@@ -9,16 +9,19 @@ import { threadId } from "node:worker_threads";
 const require = createRequire(import.meta.url);
 const root = new URL("../../", import.meta.url).href;
 const group = new URL("group.mjs", import.meta.url).href;
+const validators = new URL("validators.mjs", import.meta.url).href;
 const cache = fileURLToPath(`${root}node_modules/.cache/quorumq-loader`);
 const compilerVersion = require("esbuild/package.json").version;
 
 /** Whether this process runs several test files through group.mjs. */
 let isGroup = false;
 
-export async function resolve(specifier, context, next) {
+export function resolve(specifier, context, next) {
   const { parentURL = "" } = context;
   if (specifier === "node:test" && isGroup && parentURL !== group) return next(group, context);
   if (!specifier.startsWith(".") || !specifier.endsWith(".ts")) return next(specifier, context);
+  if (specifier === "./built-validators.ts" && isGroup)
+    return { url: validators, shortCircuit: true };
   const url = new URL(specifier, parentURL);
   // Each test file of a group needs its own instance of a helper that registers hooks.
   if (isGroup && parentURL.endsWith(".test.ts") && registersHooks(url)) url.search = parentURL;
@@ -30,17 +33,18 @@ function registersHooks(url) {
   return /^(before|after)(Each)?\(/m.test(readFileSync(url, "utf8"));
 }
 
-export async function load(url, context, next) {
+export function load(url, context, next) {
   if (url === group) isGroup = true;
   if (!url.startsWith("file:")) return next(url, context);
   const path = fileURLToPath(url);
-  if (path.endsWith(".ts")) return asModule(await compile(path));
+  if (path.endsWith(".ts")) return asModule(compile(path));
   // The bundler accepts JSON imports without an import attribute, so this loader does too.
-  if (path.endsWith(".json")) return asModule(`export default ${readFileSync(path, "utf8")}`);
+  if (path.endsWith(".json") && [...context.conditions].includes("import"))
+    return asModule(`export default ${readFileSync(path, "utf8")}`);
   return next(url, context);
 }
 
-async function compile(path) {
+function compile(path) {
   const source = readFileSync(path, "utf8");
   const options = {
     loader: "ts",
@@ -53,7 +57,7 @@ async function compile(path) {
   const key = createHash("sha1").update(JSON.stringify([compilerVersion, options]));
   const cached = join(cache, key.update(source).digest("hex"));
   if (existsSync(cached)) return readFileSync(cached, "utf8");
-  const { code } = await require("esbuild").transform(source, options);
+  const { code } = require("esbuild").transformSync(source, options);
   // The rename is atomic, so a concurrent process never reads a partial file.
   const partial = `${cached}.${process.pid}.${threadId}`;
   mkdirSync(cache, { recursive: true });
