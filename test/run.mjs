@@ -2,6 +2,7 @@
  * Runs the tests with Node's test runner.
  *
  *   node test/run.mjs unit [part of a path ...]          everything outside test/integration
+ *   node test/run.mjs quick|slow [part of a path ...]    the two parts of `unit`; see `slow`
  *   node test/run.mjs integration [part of a path ...]   real processes, disks and sockets
  *
  * Without a path, `integration` leaves out the files in `nightlyOnly`, unless TEST_NIGHTLY=1.
@@ -98,6 +99,40 @@ const nightlyOnly = [
 ];
 
 /**
+ * The tests outside test/integration that `npm test` leaves to `npm run test:slow`, as path prefixes in test.
+ * They search many seeds or combinations, fill large stores, or wait in real time. CI runs both.
+ */
+const slow = [
+  "programs/",
+  "sim/",
+  "spec/",
+  "unit/clients/typescript/steps/branches.",
+  "unit/clients/typescript/steps/failed-cleanups.",
+  "unit/clients/typescript/steps/outcomes.",
+  "unit/clients/typescript/steps/parked-endings.",
+  "unit/clients/typescript/steps/restarts.",
+  "unit/engine/queue/model.",
+  "unit/engine/queue/parked-keys.",
+  "unit/engine/raft/exhaustive.",
+  "unit/engine/storage/level/store-compactor.",
+  "unit/server/edge/http/unknown-outcome.",
+  "unit/server/features/transactions/bullmq-rules.",
+  "unit/server/features/transactions/random.",
+  "unit/server/features/usage/all-routes.",
+  "unit/server/ops/restore-queues.",
+  "unit/server/router/admin-router.",
+];
+
+const isSlow = (file) => slow.some((name) => file.startsWith(`test/${name}`));
+const isUnit = (file) => !file.startsWith("test/integration/");
+const kinds = new Map([
+  ["unit", isUnit],
+  ["quick", (file) => isUnit(file) && !isSlow(file)],
+  ["slow", isSlow],
+  ["integration", (file) => !isUnit(file)],
+]);
+
+/**
  * Integration tests run in pairs, except these, which assert that nothing times out. In the nightly
  * run all of them run alone, because their time limits are strict.
  */
@@ -127,7 +162,7 @@ function findFiles(kind, filters) {
   const files = readdirSync("test", { recursive: true })
     .map((name) => `test/${name.replaceAll("\\", "/")}`)
     .filter((file) => file.endsWith(".test.ts"))
-    .filter((file) => file.startsWith("test/integration/") === (kind === "integration"))
+    .filter(kinds.get(kind))
     .sort();
   if (filters.length > 0)
     return files.filter((file) => filters.some((part) => file.includes(part)));
@@ -245,12 +280,12 @@ async function restartWithLoader() {
 }
 
 const [kind, ...filters] = process.argv.slice(2);
-if (kind !== "unit" && kind !== "integration") {
-  console.error("usage: node test/run.mjs unit|integration [part of a path ...]");
+if (!kinds.has(kind)) {
+  console.error("usage: node test/run.mjs unit|quick|slow|integration [part of a path ...]");
   process.exitCode = 64;
 } else if (process.execArgv.includes(loader)) {
   process.chdir(root);
-  await (kind === "unit" ? runUnit : runIntegration)(findFiles(kind, filters));
+  await (kind === "integration" ? runIntegration : runUnit)(findFiles(kind, filters));
   printSummary();
 } else {
   await import("../deploy/build/generate.mjs");

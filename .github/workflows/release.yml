@@ -25,6 +25,7 @@ jobs:
         run: echo "image=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_OUTPUT"
       - run: npm ci
       - run: npm test
+      - run: npm run test:slow
       - run: npm run release -- --image "$IMAGE"
         env:
           IMAGE: ${{ steps.names.outputs.image }}
