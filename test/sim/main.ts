@@ -70,7 +70,7 @@ if (values.seed !== undefined) {
 
 /** Returns the jobs of a run without arguments, longest first. */
 function defaultJobs(): Job[] {
-  // `npm test` runs the other regression seeds.
+  // `npm run test:slow` runs the other regression seeds.
   const slow = regressions().flatMap(({ job, isSlow }) => (isSlow ? [job] : []));
   const random = randomInt(2 ** 32);
   return chosen

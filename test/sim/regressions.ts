@@ -11,7 +11,7 @@ export interface Regression {
 export interface RegressionJob {
   readonly job: Job;
   readonly found: string;
-  /** Whether `npm run sim` runs the seed instead of `npm test`. */
+  /** Whether `npm run sim` runs the seed instead of `npm run test:slow`. */
   readonly isSlow: boolean;
 }
 
