@@ -39,7 +39,7 @@ export function load(url, context, next) {
   const path = fileURLToPath(url);
   if (path.endsWith(".ts")) return asModule(compile(path));
   // The bundler accepts JSON imports without an import attribute, so this loader does too.
-  if (path.endsWith(".json") && [...context.conditions].includes("import"))
+  if (path.endsWith(".json") && !new Set(context.conditions).has("require"))
     return asModule(`export default ${readFileSync(path, "utf8")}`);
   return next(url, context);
 }
