@@ -101,6 +101,7 @@ class TaskCheck {
   private readonly awaited = new Set<string>();
   /** How the reference's handler has ended, and whether it had been told of a cancel by then. */
   private end: { readonly outcome: string; readonly wasCanceled: boolean } | null = null;
+  private endMs = never;
   private hook: "unused" | "running" | "done" = "unused";
 
   constructor(history: History, task: FinalTask, inherited: Cancellation) {
@@ -189,6 +190,7 @@ class TaskCheck {
     const { reference } = this;
     const onEnd = (outcome: string) => {
       this.end = { outcome, wasCanceled: reference.hasThrownCancel };
+      this.endMs = reference.nowMs;
       reference.hasEnded = true;
     };
     reference.nowMs = this.events.find(({ kind }) => kind === "start")?.ms ?? 0;
@@ -284,6 +286,10 @@ class TaskCheck {
   /** A step that has completed is never refused, even if it was in a `Promise.all` whose end is not recorded. */
   private completeUnseen(call: ReferenceCall): boolean {
     if (this.task.state !== "failed" || !this.task.completed.includes(call.name)) return false;
+    // A child that outlives the failed handler completes its step too late for it.
+    const isLate = ({ task, kind, ms }: TaskEvent) =>
+      task === call.child?.job.path && kind !== "retry" && ms > this.endMs;
+    if (this.history.events.some(isLate)) return false;
     const outcome = call.outcomes().find((one) => "value" in one);
     return outcome !== undefined && this.reference.settle(call, describeOutcome(outcome));
   }

@@ -114,6 +114,17 @@ test("a branch that swallows its refusal does not compensate a completed step", 
   await assertAgrees(await runTrial({ ...calm, programs: [{ body }] }));
 });
 
+test("a branch does not continue after a child that outlives its failed parent", async () => {
+  const sleep: Node = { kind: "sleep", id: 4, ms: 700 };
+  const nodes: Node[] = [
+    { kind: "child", id: 3, program: { body: sleep } },
+    { kind: "try", body: { kind: "run", id: 5 }, catch: { kind: "run", id: 6, cleanup: true } },
+  ];
+  const body: Node = { kind: "all", id: 1, nodes: [failing(2), { kind: "seq", nodes }] };
+  const programs = [{ body }, { body, hook: { kind: "run", id: 7 } as const }];
+  await assertAgrees(await runTrial({ ...calm, parks: false, programs }));
+});
+
 test("a cancel does not reach a branch whose round is being checkpointed", async () => {
   const undo: Node = { kind: "run", id: 4, cleanup: true };
   const loser: Node = { kind: "try", body: { kind: "sleep", id: 3, ms: 45_000 }, finally: undo };
