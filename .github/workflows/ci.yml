@@ -77,7 +77,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [unit exhaustive spec programs, sim planted, chaos-, soak, integration/]
+        parts: [unit exhaustive spec programs, sim planted, moving-, chaos-, soak, integration/]
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4

@@ -18,6 +18,7 @@ export const longRunningBugs: readonly Planted[] = [
     put: "let dueMs = steps.resumeDue() || timeMs + constants.stepTentativeMs;",
   },
   {
+    world: "moving",
     id: "ST3",
     what: "a repeated signal counts twice",
     file: "src/server/features/steps/inbox.ts",
@@ -49,6 +50,7 @@ export const longRunningBugs: readonly Planted[] = [
     put: "if (error || parts.every(({ isIdle }) => !isIdle)) return null;",
   },
   {
+    world: "moving",
     id: "BA2",
     what: "onFinish is created again after a retry",
     file: "src/server/features/batches/commands.ts",

@@ -30,8 +30,8 @@ import { ciBars, missedBars, summaryOf } from "./summary.ts";
 
 /** Number of fixed seeds, counted from 1. A seed of `long` takes about two minutes. */
 const counts: Readonly<Record<WorldName, number>> = isNightly
-  ? { node: 150, cluster: 180, placement: 20, margin: 100, long: 2 }
-  : { node: 30, cluster: 32, placement: 1, margin: 1, long: 0 };
+  ? { node: 150, cluster: 180, placement: 20, margin: 100, moving: 1, long: 2 }
+  : { node: 30, cluster: 32, placement: 1, margin: 1, moving: 1, long: 0 };
 
 /**
  * Prints the totals after this many seeds, and after each seed of `long`, so that a run that is

@@ -2,11 +2,12 @@
 import { simulateCluster } from "./cluster/cluster-sim.ts";
 import { clusterScenario, longScenario } from "./cluster/scenario.ts";
 import { MarginWorld } from "./nodes/margin-world.ts";
+import { simulateMoving } from "./nodes/moving-world.ts";
 import { PlacementWorld } from "./placement/world.ts";
 import { createScenario } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
-export const worlds = ["node", "cluster", "placement", "margin", "long"] as const;
+export const worlds = ["node", "cluster", "placement", "margin", "moving", "long"] as const;
 export type WorldName = (typeof worlds)[number];
 
 export interface Job {
@@ -33,6 +34,9 @@ export interface Figures {
   readonly leaders: number;
   /** Nodes that were stopped because the cluster said that they may. */
   readonly stops?: number;
+  /** Tasks with steps, and batches, that were checked to their end. */
+  readonly stepTasks?: number;
+  readonly batches?: number;
 }
 
 export type Outcome =
@@ -75,6 +79,8 @@ function run({ world, seed }: Job, log: ((line: string) => void) | null) {
       return new PlacementWorld(seed, log).run();
     case "margin":
       return new MarginWorld(seed, log).run();
+    case "moving":
+      return simulateMoving(seed, log);
     case "long":
       return simulateCluster(longScenario(seed), log);
   }

@@ -25,6 +25,8 @@ const names: Readonly<Record<keyof Figures, string>> = {
   memberChanges: "membership changes",
   leaders: "leaders",
   stops: "permitted stops",
+  stepTasks: "tasks with steps",
+  batches: "batches",
 };
 
 export function summaryOf({ passed, failures, figures }: Totals, cpuSeconds: number): string {

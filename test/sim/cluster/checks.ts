@@ -166,6 +166,8 @@ export function recognizesKeys(node: SimNode, created: ReadonlyMap<string, strin
 const ownPrefixes: ReadonlySet<string> = new Set<string>([prefixes.log, prefixes.meta]);
 const stateRow = stateKey.toString("latin1");
 
+type ReplicaHolder = Pick<SimNode, "name" | "shards" | "disk" | "storePath">;
+
 interface Rows {
   readonly name: string;
   /** Formatted keys and values, in key order. */
@@ -186,7 +188,7 @@ function storedRows(node: SimNode, shard: ShardId): Rows & { readonly applied: n
 }
 
 /** Returns the rows of a running replica as a checkpoint would write them. */
-function liveRows(node: SimNode, shard: ShardId): Rows {
+function liveRows(node: ReplicaHolder, shard: ShardId): Rows {
   const { state } = node.shards[shard] as LiveShard;
   const stored = valuesOf(node.disk.store(node.storePath(shard)).rows);
   const rows = [...exportRows(state, stored, moduleRegistry)].map(([key, value]) =>
@@ -200,7 +202,7 @@ function rowText(key: string, value: Uint8Array): string {
 }
 
 /** Checks that replicas that applied the same log have the same state. */
-export function sameStates(nodes: readonly SimNode[], shard: ShardId): void {
+export function sameStates(nodes: readonly ReplicaHolder[], shard: ShardId): void {
   const [first, ...others] = nodes.map((node) => liveRows(node, shard));
   for (const other of others) same(first as Rows, other);
 }

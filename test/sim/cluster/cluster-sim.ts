@@ -16,7 +16,7 @@ import { Stream } from "../random.ts";
 import { TraceHash } from "../trace.ts";
 import { must } from "../violation.ts";
 import { Checks, recognizesKeys, sameRows, sameStates } from "./checks.ts";
-import { Producer, Reader, Worker } from "./clients.ts";
+import { Producer, Reader, sendRequest, Worker } from "./clients.ts";
 import { ClockChecker } from "./clock-checker.ts";
 import { ElectionWorkload } from "./election-workload.ts";
 import { runFanOutScript } from "./fan-out-workload.ts";
@@ -39,7 +39,7 @@ import { runRetryScript } from "./retry-workload.ts";
 import { RoleChecker } from "./role-checker.ts";
 import type { ClusterScenario } from "./scenario.ts";
 import { ScheduleWorkload } from "./schedule-workload.ts";
-import { ScriptClient } from "./script-client.ts";
+import { type Attempt, ScriptClient, type ScriptWorld } from "./script-client.ts";
 import { SimNode } from "./sim-node.ts";
 import { StateChecker } from "./state-checker.ts";
 import { TaskHistories } from "./task-history.ts";
@@ -73,7 +73,7 @@ export interface Request {
 export type ClusterReport = Figures & { readonly hash: string };
 
 /** By tenant. */
-const featureScripts = {
+export const featureScripts = {
   uniques: runUniqueScript,
   copies: runFanOutScript,
   retries: runRetryScript,
@@ -83,7 +83,7 @@ const featureScripts = {
   keys: runKeyedScript,
 };
 
-export class ClusterSim {
+export class ClusterSim implements ScriptWorld {
   readonly scenario: ClusterScenario;
   readonly time = new VirtualTime();
   readonly net: SimNet;
@@ -113,7 +113,6 @@ export class ClusterSim {
   readonly activeClients = new Set<object>();
   /** Requests that have no response yet. */
   readonly pendingRequests = new Set<Request>();
-  /** What scripts wait for, and must happen before the drain phase ends. */
   readonly expectations = new Set<string>();
   draining = false;
   over = false;
@@ -278,8 +277,27 @@ export class ClusterSim {
 
   private startScripts(scripts: Record<string, (client: ScriptClient) => Promise<void>>): void {
     for (const [tenant, runScript] of Object.entries(scripts)) {
-      runScript(new ScriptClient(this, tenant)).catch((error: unknown) => this.fail(error));
+      runScript(new ScriptClient(this, this.scenario.seed, tenant)).catch((error: unknown) =>
+        this.fail(error),
+      );
     }
+  }
+
+  get retryMs(): number {
+    return this.scenario.readEveryMs / 3;
+  }
+
+  attempt<T>(send: (router: ShardRouter) => Promise<Attempt<T>>): Promise<Attempt<T>> {
+    return new Promise((resolve) => {
+      if (this.over) return;
+      // Without a running node, `sendRequest` would take seconds to time out, a large part of a run.
+      if (!this.nodes.some(({ state }) => state === "up")) resolve(null);
+      else sendRequest<Attempt<T>>(this, (router, done) => void send(router).then(done), resolve);
+    });
+  }
+
+  untilNextRound({ random }: ScriptClient): Promise<void> {
+    return this.sleep(random.around(300 + 5 * this.scenario.clientEveryMs));
   }
 
   /** Stops the faults. A minority of nodes may stay broken. */

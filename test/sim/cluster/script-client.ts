@@ -4,6 +4,7 @@
  * checks only what such an attempt cannot change. Scripts check only safety: the end of the run may
  * stop them at any step.
  */
+import type { ShardId } from "../../../src/common/base/brand.ts";
 import { codeOfNumber, QueueError } from "../../../src/common/base/errors.ts";
 import {
   type BlockKeySource,
@@ -12,13 +13,13 @@ import {
   writeTaskId,
 } from "../../../src/common/base/task/id.ts";
 import type { Command, CommandResult } from "../../../src/engine/queue/registry.ts";
+import type { Shard } from "../../../src/engine/shard/shard-port.ts";
 import type { CreateResults, TaskView } from "../../../src/server/router/router.ts";
 import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { locateTask } from "../../../src/server/router/task-reads.ts";
+import type { ProcessTime, VirtualTime } from "../clock.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
-import { sendRequest } from "./clients.ts";
-import type { ClusterSim } from "./cluster-sim.ts";
 
 /** Errors that no fault explains: scripts send valid requests about acknowledged tasks. */
 const unexpectedCodes: ReadonlySet<string> = new Set([
@@ -29,20 +30,44 @@ const unexpectedCodes: ReadonlySet<string> = new Set([
 const payload = Buffer.from("1");
 
 /** null if the attempt failed or timed out. */
-type Attempt<T> = { readonly value: T } | null;
+export type Attempt<T> = { readonly value: T } | null;
+
+/** The simulated cluster that a script runs in. */
+export interface ScriptWorld {
+  readonly time: VirtualTime;
+  readonly shardIds: readonly ShardId[];
+  readonly nodes: readonly {
+    readonly router: ShardRouter | null;
+    readonly proc: ProcessTime;
+    /** By shard id. */
+    readonly shards: readonly (Shard | null | undefined)[];
+  }[];
+  /** What scripts wait for, and must happen once the faults have ended. */
+  readonly expectations: Set<string>;
+  /** The pause before a request is repeated, in ms. */
+  readonly retryMs: number;
+  /** Whether no further round starts. */
+  readonly draining: boolean;
+  /** Sends a request to a random node. */
+  attempt<T>(send: (router: ShardRouter) => Promise<Attempt<T>>): Promise<Attempt<T>>;
+  untilNextRound(client: ScriptClient): Promise<void>;
+  sleep(ms: number): Promise<void>;
+  trace(line: string): void;
+  fail(error: unknown): void;
+}
 
 export class ScriptClient {
-  readonly sim: ClusterSim;
+  readonly sim: ScriptWorld;
   readonly tenant: string;
   readonly random: Stream;
   /** Number of attempts that failed or timed out. */
   failedAttempts = 0;
   private readonly blockKeys: BlockKeySource;
 
-  constructor(sim: ClusterSim, tenant: string) {
+  constructor(sim: ScriptWorld, seed: number, tenant: string) {
     this.sim = sim;
     this.tenant = tenant;
-    this.random = new Stream(sim.scenario.seed, tenant);
+    this.random = new Stream(seed, tenant);
     this.blockKeys = createBlockKeySource(this.random.source);
   }
 
@@ -52,28 +77,17 @@ export class ScriptClient {
     for (let round = 0; round === 0 || !sim.draining; round++) {
       await runRound(round);
       sim.trace(`${this.tenant}: round ${round} is checked`);
-      await sim.sleep(this.random.around(300 + 5 * sim.scenario.clientEveryMs));
+      await sim.untilNextRound(this);
     }
   }
 
   /** Retries a request on random nodes until it succeeds. Never resolves once the run is over. */
   async call<T>(send: (router: ShardRouter) => Promise<T>): Promise<T> {
     for (;;) {
-      const attempt = await new Promise<Attempt<T>>((resolve) => {
-        if (this.sim.over) return;
-        // Without a running node, `sendRequest` would take seconds to time out, a large part of a
-        // run.
-        if (!this.sim.nodes.some(({ state }) => state === "up")) resolve(null);
-        else
-          sendRequest<Attempt<T>>(
-            this.sim,
-            (router, done) => void this.tryOnce(router, send).then(done),
-            resolve,
-          );
-      });
+      const attempt = await this.sim.attempt((router) => this.tryOnce(router, send));
       if (attempt) return attempt.value;
       this.failedAttempts++;
-      await this.sim.sleep(this.sim.scenario.readEveryMs / 3);
+      await this.sim.sleep(this.sim.retryMs);
     }
   }
 

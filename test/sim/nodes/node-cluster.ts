@@ -5,6 +5,8 @@
 import { present } from "../../../src/common/base/assert.ts";
 import type { Logger } from "../../../src/common/base/effects.ts";
 import { createMetrics } from "../../../src/common/platform/metrics.ts";
+import type { LiveShard } from "../../../src/engine/shard/shard.ts";
+import { generationPath, readCurrent } from "../../../src/engine/storage/current-file.ts";
 import type { StorageEngine } from "../../../src/engine/storage/engine.ts";
 import { StorageError } from "../../../src/engine/storage/kv.ts";
 import { parseConfig } from "../../../src/server/config/config.ts";
@@ -19,6 +21,7 @@ import {
   createBackupUnpacker,
   type RestoreSource,
 } from "../../../src/server/ops/backup/restore.ts";
+import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { DirectApi } from "../../../src/testing/node/direct-api.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../clock.ts";
 import { SimNet } from "../cluster/net.ts";
@@ -53,7 +56,10 @@ const noFiles = { read: () => "", mode: () => 0o600, exists: () => false };
 export class ClusterNode {
   readonly id: string;
   disk: VirtualDisk;
+  proc: ProcessTime;
   metrics = createMetrics();
+  /** The number of snapshots that it has installed. */
+  installs = 0;
   /** The duration of a disk operation. */
   diskUs = 300;
   /** Whether every snapshot that it receives fails at the end. */
@@ -65,7 +71,6 @@ export class ClusterNode {
   private readonly cluster: NodeCluster;
   private readonly machine: MachineClock;
   private readonly random: Stream;
-  private proc: ProcessTime;
   private transport: SimTransport | null = null;
   private node: QueueNode | null = null;
   private stalledUntilUs = 0;
@@ -95,6 +100,22 @@ export class ClusterNode {
   /** What the node's HTTP routes use. */
   get deps(): HttpDeps {
     return present(this.edge, "a running node").deps;
+  }
+
+  get router(): ShardRouter | null {
+    return this.edge && (this.edge.deps.router as ShardRouter);
+  }
+
+  /** Its replicas, by shard id. */
+  get shards(): LiveShard[] {
+    const shards: LiveShard[] = [];
+    for (const shard of this.router?.routes.replicas() ?? []) shards[shard.id] = shard as LiveShard;
+    return shards;
+  }
+
+  storePath(shard: number): string {
+    const directory = `/data/shard-${shard}`;
+    return generationPath(directory, readCurrent(createMemoryFiles(this.disk), directory));
   }
 
   get raft(): string {
@@ -152,7 +173,12 @@ export class ClusterNode {
       },
       install: (path) => {
         const install = copier.install(path);
-        if (this.failsInstalls) install.finish = () => Promise.reject(new Error("a bad sector"));
+        const finish = install.finish.bind(install);
+        install.finish = (...args) => {
+          if (this.failsInstalls) return Promise.reject(new Error("a bad sector"));
+          this.installs++;
+          return finish(...args);
+        };
         return install;
       },
       parts: () => [],
@@ -179,10 +205,10 @@ export class ClusterNode {
     };
   }
 
-  kill(): void {
+  kill(kind: "kill" | "power" = "kill"): void {
     this.proc.alive = false;
     this.edge = null;
-    this.disk.crash("kill");
+    this.disk.crash(kind);
     if (this.transport) this.cluster.net.ended(this.transport, "dead");
     this.transport = null;
   }

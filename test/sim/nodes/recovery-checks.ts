@@ -3,10 +3,8 @@ import assert from "node:assert/strict";
 import { parseTaskId, shardOfTask } from "../../../src/common/base/task/id.ts";
 import { copySettings } from "../../../src/engine/shard/rebuild/settings-copy.ts";
 import type { Shard } from "../../../src/engine/shard/shard-port.ts";
-import { generationPath, readCurrent } from "../../../src/engine/storage/current-file.ts";
 import type { RecoveryReport } from "../../../src/server/features/placement/recovery-report.ts";
 import { moduleRegistry } from "../../../src/server/node/features.ts";
-import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { epochMs } from "../cluster/scenario.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { createMemoryStoreCopier } from "../memory-store-copy.ts";
@@ -27,7 +25,7 @@ export function shardOf(cluster: NodeCluster, id: string): number {
 }
 
 export function replicasOn(node: ClusterNode): readonly Shard[] {
-  return node.isUp ? (node.deps.router as ShardRouter).routes.replicas() : [];
+  return node.router?.routes.replicas() ?? [];
 }
 
 /** Resolves with null if the request fails, or has no response within the time. */
@@ -84,12 +82,7 @@ export function takeBackup(cluster: NodeCluster, path: string): void {
     replicasOn(node)
       .filter(({ leads }) => leads)
       .map(({ id: shard }) => {
-        const directory = `/data/shard-${shard}`;
-        const store = generationPath(
-          directory,
-          readCurrent(createMemoryFiles(node.disk), directory),
-        );
-        return { shard, copy: createMemoryStoreCopier(node.disk).copy(store) };
+        return { shard, copy: createMemoryStoreCopier(node.disk).copy(node.storePath(shard)) };
       }),
   );
   async function* chunksOf(bytes: Promise<Buffer>) {
