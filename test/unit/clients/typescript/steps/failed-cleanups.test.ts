@@ -165,6 +165,22 @@ for (const isChild of [false, true]) {
   });
 }
 
+test("a retried refund runs once, although its task is edited and retried again meanwhile", async (t) => {
+  const { effects, saga, repair } = brokenSaga();
+  const { handle, advance, client } = await startTask(t, saga);
+  await advance("1m");
+  repair();
+  await client.queues.pause("job");
+  await client.tasks.retry(handle.id, { fromStep: "refund" });
+  await client.tasks.update(handle.id, { payload: { note: 1 } });
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }));
+  await client.queues.resume("job");
+  await advance("1m");
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }));
+  await advance("1m");
+  assert.deepEqual(effects, ["charge", "unlock", "refund"]);
+});
+
 const withFallback = ({ cleanup }: Step) =>
   cleanup.run("refund", fail).catch(() => cleanup.run("credit", succeed));
 
