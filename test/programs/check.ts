@@ -177,8 +177,13 @@ class TaskCheck {
     const { history, retry, restart, children } = this;
     const child = history.tasks.find(({ job }) => job.path === path);
     if (!retry?.isAccepted || restart || child?.state !== "completed") return child;
+    const isOwn = (name: string) => path.endsWith(`>${name}`);
+    // The failure of a `Promise.all` does not name the child.
     const hasFailed = (event: TaskEvent) =>
-      event.kind === "saw" && path.endsWith(`>${event.name}`) && isFailure(event);
+      event.kind === "saw" &&
+      isFailure(event) &&
+      (isOwn(event.name) ||
+        event.steps.some((name) => isOwn(name) && retry.provisional.includes(name)));
     const mayHaveCompensated = ({ state }: FinalTask) => state !== "completed";
     const failure = this.events.find(hasFailed) as Saw | undefined;
     if (!failure || !children.some(mayHaveCompensated)) return child;

@@ -17,6 +17,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(829060262));
   // A handler whose first step the server had never heard of continued after its task's hook had begun.
   await assertAgrees(await runSeed(620409826));
+  // A child of a `Promise.all` is retried after its sibling has compensated.
+  await assertAgrees(await runSeed(381900571));
 });
 
 const calm: Trial = {
