@@ -173,10 +173,14 @@ test("a retried refund runs once, although its task is edited and retried again 
   await client.queues.pause("job");
   await client.tasks.retry(handle.id, { fromStep: "refund" });
   await client.tasks.update(handle.id, { payload: { note: 1 } });
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }));
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }), {
+    code: "precondition_failed",
+  });
   await client.queues.resume("job");
   await advance("1m");
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }));
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }), {
+    code: "precondition_failed",
+  });
   await advance("1m");
   assert.deepEqual(effects, ["charge", "unlock", "refund"]);
 });
