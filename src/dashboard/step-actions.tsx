@@ -53,7 +53,7 @@ export function sendSignal(id: string, names: readonly string[], onDone: () => v
 /** The dialogs that confirm a refused retry, by the field that the refusal names. */
 const confirmations = new Map([
   ["compensated", { title: "Has the task undone its work?", action: "Yes, start over" }],
-  ["repeat", { title: "Repeat work that was not undone?", action: "Repeat" }],
+  ["repeat", { title: "Risk a second effect?", action: "Repeat" }],
 ]);
 
 export function retryFromStep(
@@ -72,7 +72,7 @@ export function retryFromStep(
       : `This step and ${plural(later.length, "later step")} are discarded and run again, with their side effects.`;
   const effect =
     from.cleanup && from.state === "failed"
-      ? "This cleanup step runs again, and completed steps keep their results. Make sure that no later step has replaced it."
+      ? "This cleanup step runs again, and completed steps keep their results."
       : `${dropped} Earlier steps keep their results.${hasChildren ? " The unfinished child tasks of discarded steps are canceled." : ""}`;
   const retry = async (confirmed: object = {}) => {
     // Not repeated automatically, because a repeat would discard the step's new result too.

@@ -780,7 +780,7 @@ class AsyncStepTest(StepCase):
             down.remove("refund")
             with self.assertRaisesRegex(QuorumQError, "fromStep"):
                 self.client.tasks.retry(handle.id)
-            self.client.tasks.retry(handle.id, from_step="refund")
+            self.client.tasks.retry(handle.id, from_step="refund", repeat=True)
             self.assertEqual(self.failure_of(handle).state, "canceled")
             self.assertEqual(effects, ["unlock", "alert", "refund"])
 

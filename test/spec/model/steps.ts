@@ -186,7 +186,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (isFailedCleanup && !force && isFinished(task) && task.state !== "completed") {
     if (first.provisional) return retryFinished(model, task);
     if (hasCompensated(model, task) || task.isAbandoned || task.ending?.isConfirmed)
-      return finishCleanup(model, task, first);
+      return repeat ? finishCleanup(model, task, first) : { code: "precondition_failed" };
   }
   if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
   const later = own.steps.slice(own.steps.indexOf(first));

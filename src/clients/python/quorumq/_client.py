@@ -170,9 +170,9 @@ class Tasks:
         `from_step` drops this step and all later ones; the task then only must not be running.
         `discard_signals` also deletes the signals that these steps have consumed. `force` retries a
         task although its handler has already acted on its failure, for example by a refund.
-        `repeat` lets steps take effect a second time: those of a completed task, or discarded ones
-        that were not undone. `compensated` confirms that a failed or canceled task has undone the
-        work that `from_step` drops.
+        `repeat` lets steps take effect a second time: those of a completed task, discarded ones
+        that were not undone, or a failed cleanup step that may have had a fallback. `compensated`
+        confirms that a failed or canceled task has undone the work that `from_step` drops.
         """
         return run_blocking(
             _calls.retry(

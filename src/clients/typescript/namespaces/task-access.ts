@@ -94,7 +94,8 @@ export interface TaskAccess {
    * that were created later, and the task need not have finished. With `force`, its failed steps run
    * again even if it or its parent has acted on the failure, and `fromStep` may keep steps that a
    * compensation may have undone. `repeat` lets steps take effect a second time: those of a completed task,
-   * or discarded ones that no cleanup step has undone. Requires the rights for `queues.retry`.
+   * discarded ones that no cleanup step has undone, or a failed cleanup step that may have had a fallback.
+   * Requires the rights for `queues.retry`.
    * @throws QuorumQError precondition_failed if the task is leased, is unfinished without `fromStep`,
    *   or may not run again; not_found; unknown_outcome
    */

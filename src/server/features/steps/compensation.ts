@@ -73,6 +73,17 @@ export function withFailedCleanup(error: QueueError, steps: readonly StepEntry[]
   );
 }
 
+/** Refuses to repeat a failed cleanup step on which the task has acted: a `catch` looks like a `finally`. */
+export function mayBeReplaced(failed: StepEntry, steps: readonly StepEntry[]): QueueError {
+  const later = steps.filter((step) => step.sequence > failed.sequence && hasWorked(step));
+  return new QueueError(
+    "precondition_failed",
+    `the task has gone on after the cleanup step ${quoted(failed)} failed${later.length > 0 ? `, with ${listed(later)}` : ""}: ` +
+      "if that was a fallback, a retry would compensate twice; if not, retry with repeat, which runs no completed step again",
+    { field: "repeat" },
+  );
+}
+
 export const taskHasCompleted = new QueueError(
   "precondition_failed",
   "the task has completed, perhaps after an earlier retry, and its steps would take effect a second time: retry with repeat if that is intended",

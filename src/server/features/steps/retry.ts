@@ -38,6 +38,7 @@ import {
   isFailedCleanup,
   isOpenFailure,
   keptKeysOf,
+  mayBeReplaced,
   mayBeUndone,
   parentHasActed,
   quoted,
@@ -110,8 +111,10 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   const current = block.get(col.STATE, offset);
   if (!options.repeats && wouldRepeat(state, block, offset)) return taskHasCompleted;
   const undo = failedCleanupOf(state, task, options);
-  if (undo && !isOpenFailure(undo))
+  if (undo && !isOpenFailure(undo)) {
+    if (!options.repeats) return mayBeReplaced(undo, directoryOf(state, task).select(isStepAt));
     return retryKeepingSteps(state, task, false) ?? repeatCleanupStep(state, task, undo);
+  }
   if (!undo && options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
     const message = `the task is ${taskStates[current - 1]}: only a finished task can be retried`;

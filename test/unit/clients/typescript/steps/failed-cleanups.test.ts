@@ -86,7 +86,7 @@ for (const [parkedExecutions, hasHooks] of [
         await client.tasks.retry(id).catch(({ code, message }: QuorumQError) => {
           assert.equal(code, "precondition_failed");
           const fromStep = /has failed in the steps? "(\w+)"/u.exec(message)?.[1];
-          return fromStep ? client.tasks.retry(id, { fromStep }) : undefined;
+          return fromStep ? client.tasks.retry(id, { fromStep, repeat: true }) : undefined;
         });
       await advance("10m");
     }
@@ -135,7 +135,7 @@ test("a retry from a failed cleanup child runs that child again", async (t) => {
   repair();
   const restart = client.tasks.retry(handle.id, { fromStep: "charge", repeat: true });
   await assert.rejects(restart, /"refund" has failed: retry from that step/u);
-  await client.tasks.retry(handle.id, { fromStep: "refund" });
+  await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
   await advance("1m");
   assert.deepEqual(effects, ["charge", "unlock", "refund"]);
 });
@@ -154,7 +154,7 @@ for (const isChild of [false, true]) {
     const queue = isChild ? "pay" : "job";
     await assert.rejects(client.tasks.retry(id), /cleanup has failed in the step "refund"/u);
     await client.queues.pause(queue);
-    await client.tasks.retry(id, { fromStep: "refund" });
+    await client.tasks.retry(id, { fromStep: "refund", repeat: true });
     await client.tasks.cancel(id, { force: true });
     await assert.rejects(client.tasks.retry(id, { fromStep: "charge", compensated: true }));
     repair();
@@ -171,14 +171,14 @@ test("a retried refund runs once, although its task is edited and retried again 
   await advance("1m");
   repair();
   await client.queues.pause("job");
-  await client.tasks.retry(handle.id, { fromStep: "refund" });
+  await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
   await client.tasks.update(handle.id, { payload: { note: 1 } });
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }), {
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund", repeat: true }), {
     code: "precondition_failed",
   });
   await client.queues.resume("job");
   await advance("1m");
-  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund" }), {
+  await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund", repeat: true }), {
     code: "precondition_failed",
   });
   await advance("1m");
@@ -187,6 +187,26 @@ test("a retried refund runs once, although its task is edited and retried again 
 
 const withFallback = ({ cleanup }: Step) =>
   cleanup.run("refund", fail).catch(() => cleanup.run("credit", succeed));
+
+for (const [cause, handler] of Object.entries<(step: Step) => Promise<unknown>>({
+  failure: (step) => step.run("ship", fail).finally(() => withFallback(step)),
+  cancel: (step) =>
+    Promise.all([step.waitFor("a"), step.waitFor("b").finally(() => withFallback(step))]),
+})) {
+  test(`a refund that a credit has replaced is not retried unconfirmed (after a ${cause})`, async (t) => {
+    const { handle, advance, client } = await startTask(t, ({ step }) => handler(step));
+    await advance("1m");
+    if (cause === "cancel") await handle.cancel();
+    await advance("1m");
+    await assert.rejects(client.tasks.retry(handle.id), { code: "precondition_failed" });
+    for (const compensated of [false, true])
+      await assert.rejects(client.tasks.retry(handle.id, { fromStep: "refund", compensated }), {
+        field: "repeat",
+        message: /"refund" failed, with the step "credit"/u,
+      });
+    assert.equal((await handle.get()).state, "failed");
+  });
+}
 
 const cancels: [string, string, (step: Step) => Promise<unknown>][] = [
   [
