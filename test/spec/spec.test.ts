@@ -359,6 +359,29 @@ test("a retry does not count on a predecessor that has compensated for its work"
   ]);
 });
 
+test("a child beyond `maxFailed` is purged together with its parent in a workflow", async () => {
+  const task = (payload: string) => ({ queue: "a", payload });
+  const invoke = { taskId: "p", leaseToken: "latest", op: "invoke", name: "k", task: task("c") };
+  const change = (body: object) => request("POST /tasks/change", {}, { queue: "a", ...body });
+  const settings = { singleShard: true, eventLogSize: 100, maxFailed: 2 };
+  await check(1, [
+    request("PUT /queues/:queue", { queue: "a" }, settings),
+    request("POST /workflows", {}, { id: "g", tasks: [{ name: "p", ...task("p") }] }),
+    request(claimRoute, {}, {}),
+    request("POST /tasks", {}, task("x")),
+    request("POST /tasks", {}, task("y")),
+    request("POST /tasks/steps", {}, { items: [invoke] }),
+    change({ action: "cancel", ids: ["p", "x", "y", "c"] }),
+    change({ action: "delete", state: "canceled" }),
+    {
+      kind: "request",
+      route: "GET /queues/:queue/events",
+      params: { queue: "a" },
+      query: { after: "0" },
+    },
+  ]);
+});
+
 test("two queues with the same two limits do not each hold the permit that the other needs", async () => {
   const join = (queue: string) => request("PUT /queues/:queue", { queue }, { limits: ["m", "n"] });
   await check(4, [

@@ -57,6 +57,7 @@ function purge(model: Model, tasks: readonly Task[]): number {
   // A workflow reacts to the purge of its tasks before their siblings hear of children that were purged later.
   const last = tasks.filter(
     (task, i) =>
+      isUnfinished(task) &&
       parentOf(model, task)?.[0].origin === "workflow" &&
       tasks.slice(0, i).some((one) => one.origin === "workflow" && one.shard === task.shard),
   );
