@@ -786,6 +786,38 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script, on_cancel=hook, on_failure=hook)
 
+    def test_a_refund_follows_a_running_charge_and_nothing_ships(self):
+        effects = []
+
+        async def handler(payload, context):
+            step, caught = context.step, asyncio.Event()
+
+            async def charge():
+                await caught.wait()
+                await asyncio.sleep(2 * _step_execution._GRACE_SECONDS)
+                effects.append("charge")
+
+            async def buy():
+                await step.run("charge", charge)
+                await step.run("ship", lambda: effects.append("ship"))
+
+            async def reserve():
+                raise FailTask("sold out")
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", reserve))
+            except Exception:
+                caught.set()
+                await step.cleanup.run("refund", lambda: effects.append("refund"))
+                await step.cleanup.run("release", lambda: effects.append("release"))
+                raise
+
+        def script():
+            self.assertEqual(self.failure_of(self.enqueue()).state, "failed")
+            self.assertEqual(effects, ["charge", "refund", "release"])
+
+        self.run_with(handler, script)
+
     def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
         effects = []
 

@@ -22,6 +22,7 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import cache
+from itertools import dropwhile
 from typing import Any, Literal, Protocol
 
 from ._branches import Branches, Waiter
@@ -54,6 +55,8 @@ _OVERRUN_SECONDS = 1
 _DRAIN_SECONDS = 5
 # How long an interrupted step may run again after a cancel, before it is aborted.
 _REPEAT_SECONDS = 10
+# For how long a running compensation keeps work from beginning, and the reverse.
+_EXCLUSIVE_SECONDS = 30
 # A cleanup could not tell whether a `run` with a longer lead has begun, so it is stored first.
 _ANNOUNCED_LEAD_MS = 100
 _ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
@@ -172,6 +175,8 @@ class StepExecution:
         """The cleanup steps that have failed beside other branches, whose errors may be lost."""
         self.owes_cleanup = False
         """Whether a failed cleanup step stays unconfirmed, so that a retry of the task runs it."""
+        # What the handler has received last, if a cleanup step that it calls now is a compensation.
+        self._compensates: Literal["failure", "compensation"] | None = None
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -534,6 +539,8 @@ class StepExecution:
         # No execution begins a step after a refusal, or before it has confirmed the failures.
         is_unbegun = self.has_seen_ending or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
+        if call.is_cleanup and self._compensates is not None:
+            call.is_compensation, call.has_turn = True, self._compensates == "compensation"
         self._calls[call] = None
         self._is_collecting = False
         self._learn(call)
@@ -664,7 +671,7 @@ class StepExecution:
         first = min(outcomes, key=lambda call: call.order, default=None)
         if self._phase == "ended":
             first = None
-        due = [call for call in self._calls if call.is_due and self._may_begin(call)]
+        due = self._in_turn([call for call in self._calls if call.is_due and self._may_begin(call)])
         if first is not None and not first.is_new:
             # That outcome may have made an earlier execution cancel the function.
             due = [call for call in due if call.kind != "run"]
@@ -714,6 +721,31 @@ class StepExecution:
         inner = (one for one in self._calls if one.name.startswith(prefix))
         return self._changes == 0 and all(o.step is not None or o.is_busy for o in inner)
 
+    def _in_turn(self, due: list[Call]) -> list[Call]:
+        """Returns the due calls that may begin now.
+
+        Work and compensation take turns in the order of their calls, because the other branches of
+        a `gather` that has raised continue: a refund must not overtake a charge, nor may a shipment
+        begin beside it. One function may need the other, so a long attempt stops counting, which
+        the poll for a cancel notices.
+        """
+        if not due or (self.log.is_pin_unreached and self.log.ending is None):
+            return due
+        since = time.monotonic() - _EXCLUSIVE_SECONDS
+
+        def is_active(call: Call) -> bool:
+            if call.kind not in ("run", "child") or call.is_cleanup != call.is_compensation:
+                return False
+            if call.is_busy:
+                return call.busy_since > since
+            if call.is_due:
+                return self._may_begin(call) and not self._is_refused(call)
+            return call.is_cleanup and call.has_outcome and self._is_wanted(call)
+
+        active = sorted(filter(is_active, self._calls), key=lambda c: (-c.is_busy, -c.has_turn))
+        held = set(dropwhile(lambda call: call.is_cleanup == active[0].is_cleanup, active))
+        return [call for call in due if call not in held]
+
     def _needs_confirmation(self, call: Call) -> bool:
         """A retry of the task must not reopen a failure on which this step may be acting."""
         if self._is_overtaken(call) or (call.step is not None and call.step["state"] == "retrying"):
@@ -751,7 +783,8 @@ class StepExecution:
                 # A checkpoint would drop a refused step, and a replay would then complete the task.
                 self._on_stored(call, call.item.step or {})
                 continue
-            call.is_busy = True
+            call.is_busy, call.busy_since = True, time.monotonic()
+            call.has_turn = call.is_compensation
             if self._is_refused(call) and self.was_refused:
                 _warn_of_refusal(self.link.task.queue)
             if call.item is not None or self._is_refused(call):
@@ -844,6 +877,9 @@ class StepExecution:
             is_branch = self._is_unwinding or self._ends_in_branches
             if is_branch and call.is_cleanup and step["state"] == "failed":
                 self.branch_failures[call.name] = step
+            self._compensates = "failure" if step["state"] in ("failed", "canceled") else None
+            if call.is_compensation:
+                self._compensates = "compensation"
             if step.get("provisional"):
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":

@@ -60,6 +60,11 @@ class Call:
     step: Json | None = None
     is_busy: bool = False
     """Whether its function or its request is in progress."""
+    busy_since: float = 0
+    is_compensation: bool = False
+    """Whether it is a cleanup step that follows a failure."""
+    has_turn: bool = False
+    """Whether it or a compensation before it has begun."""
     is_new: bool = False
     """Whether this execution has stored it."""
     error: BaseException | None = None

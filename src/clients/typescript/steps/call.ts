@@ -47,6 +47,11 @@ export class Call {
   step: StoredStep | undefined;
   /** Whether its function or its request is in progress. */
   isBusy = false;
+  /** When that began, in real monotonic ms. */
+  busySinceMs = 0;
+  /** Whether it is a cleanup step that follows a failure, and whether it or one before it has begun. */
+  isCompensation = false;
+  hasTurn = false;
   /** Whether this execution has stored it. */
   isNew = false;
   /** Ends the wait of `perform`: with the step that the handler gets, or with null to begin it. */

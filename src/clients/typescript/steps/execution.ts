@@ -156,6 +156,9 @@ export class StepExecution implements StepListener {
   private isParallel = false;
   /** Whether several branches have been active since a step was refused. */
   private endsInBranches = false;
+  /** What the handler has received last, if a cleanup step that it calls now is a compensation. */
+  private compensates: "failure" | "compensation" | null = null;
+  private hasCompensations = false;
   private isAdvancing = false;
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
@@ -186,6 +189,10 @@ export class StepExecution implements StepListener {
     const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0, afterOrder);
     if (isFirst) this.noteDelivery();
     this.calls.add(call);
+    if (spec.isCleanup && this.compensates !== null) {
+      call.isCompensation = this.hasCompensations = true;
+      call.hasTurn = this.compensates === "compensation";
+    }
     this.learn(call);
     this.isCollecting = false;
     if (!isPrompt) this.activeMs = realClock.monotonicMs();
@@ -813,6 +820,28 @@ export class StepExecution implements StepListener {
     return !this.some((other) => other.spec.name.startsWith(prefix) && isUnstored(other));
   }
 
+  /**
+   * Returns the due calls that may begin now. Work and compensation take turns in the order of their calls,
+   * because the other branches of a `Promise.all` that has rejected continue: a refund must not overtake a
+   * charge, nor may a shipment begin beside it. One function may need the other, so a long attempt stops
+   * counting, which the poll for a cancel notices.
+   */
+  private inTurn(due: Call[]): Call[] {
+    if (!this.hasCompensations || this.isPinUnreached) return due;
+    const sinceMs = realClock.monotonicMs() - constants.clientStepExclusiveMs;
+    const active = [...this.calls].filter((call) => {
+      const { kind, isCleanup } = call.spec;
+      if ((kind !== "run" && kind !== "child") || isCleanup !== call.isCompensation) return false;
+      if (call.isBusy) return call.busySinceMs > sinceMs;
+      return call.isDue ? !this.isRefused(call) : isCleanup && this.isDeliverable(call);
+    });
+    const rankOf = (call: Call) => (call.isBusy ? 0 : call.hasTurn ? 1 : 2);
+    active.sort((a, b) => rankOf(a) - rankOf(b));
+    const next = active.findIndex((call) => call.isCompensation !== active[0]?.isCompensation);
+    const held = new Set(next < 0 ? [] : active.slice(next));
+    return due.filter((call) => !held.has(call));
+  }
+
   private get isPinUnreached(): boolean {
     const { pinned, used, ending } = this.log;
     return pinned !== null && !used.has(pinned) && ending === null;
@@ -847,6 +876,7 @@ export class StepExecution implements StepListener {
   private startAtOnce(call: Call): boolean {
     if (!this.isUsual || !call.isDue || !this.mayBegin(call) || this.needsConfirmation(call))
       return false;
+    if (this.calls.size > 1 && this.inTurn([call]).length === 0) return false;
     this.start(call);
     return true;
   }
@@ -868,6 +898,8 @@ export class StepExecution implements StepListener {
 
   private start(call: Call): void {
     call.isBusy = true;
+    call.hasTurn = call.isCompensation;
+    call.busySinceMs = realClock.monotonicMs();
     call.proceed(null);
   }
 
@@ -880,6 +912,8 @@ export class StepExecution implements StepListener {
       this.endsInBranches ||= isCleanup ? this.some(({ spec }) => spec.isCleanup) : call.isAwaited;
     if (isCleanup && step.state === "failed" && (this.isUnwinding || this.endsInBranches))
       this.branchFailures.push(step);
+    const isFailure = step.state === "failed" || step.state === "canceled";
+    this.compensates = call.isCompensation ? "compensation" : isFailure ? "failure" : null;
     if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
     this.receivedOrder = Math.max(this.receivedOrder, call.order);
@@ -931,7 +965,7 @@ export class StepExecution implements StepListener {
 
   private async advanceCalls(): Promise<void> {
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
-    const due = [...this.calls].filter((call) => call.isDue && this.mayBegin(call));
+    const due = this.inTurn([...this.calls].filter((call) => call.isDue && this.mayBegin(call)));
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
       return this.changed();

@@ -238,6 +238,8 @@ export const clientConstants = {
   clientStepDrainMs: 5_000,
   /** How long an interrupted step may run again after a cancel, before it is aborted. */
   clientStepRepeatMs: 10_000,
+  /** For how long a running compensation keeps work from beginning, and the reverse. */
+  clientStepExclusiveMs: 30_000,
   /** How long a task is postponed if the server cannot accept a step, such as a child beyond a quota. */
   clientStepPostponeSeconds: 5,
   /** How long a closing or pausing BullMQ object waits for a server that does not respond. */

@@ -172,6 +172,77 @@ describe("a branch that works outside steps before its compensation", () => {
   }
 });
 
+describe("a compensation around branches", () => {
+  const causes: Record<string, (step: StepCalls) => Promise<unknown>> = {
+    "a failed step": (step) => step.run("reserve", decline),
+    "a cancel": (step) => step.waitFor("reserved"),
+  };
+  for (const [name, reserve] of Object.entries(causes)) {
+    test(`follows a running charge, and nothing ships, after ${name}`, async (t) => {
+      const effects: string[] = [];
+      const [charging, caught] = [gate(), gate()];
+      const { advance, handle } = await startTask(t, async ({ step }) => {
+        const buy = async () => {
+          await step.run("charge", async () => {
+            charging.open();
+            await caught.opened;
+            await setTimeout(2 * constants.clientStepGraceMs);
+            effects.push("charge");
+          });
+          await step.run("ship", () => effects.push("ship"));
+        };
+        try {
+          await Promise.all([buy(), reserve(step)]);
+        } catch (error) {
+          caught.open();
+          await step.cleanup.run("refund", () => effects.push("refund"));
+          await step.cleanup.run("release", () => effects.push("release"));
+          throw error;
+        }
+      });
+      await charging.opened;
+      if (name === "a cancel") await handle.cancel();
+      await assert.rejects(handle.result());
+      await advance("1m");
+      assert.deepEqual(effects, ["charge", "refund", "release"]);
+    });
+  }
+
+  test("does not overtake work that another compensation has held up", async (t) => {
+    const effects: string[] = [];
+    const [undoing, caught] = [gate(), gate()];
+    const { handle } = await startTask(t, ({ step }) => {
+      const other = step.run("other", decline).catch(() => {
+        undoing.open();
+        return step.cleanup.run("undo", () => 1);
+      });
+      const reserve = step.run("reserve", () => caught.opened.then(decline));
+      const charge = undoing.opened.then(() => {
+        caught.open();
+        return step.run("charge", () => effects.push("charge"));
+      });
+      const refund = () => step.cleanup.run("refund", () => effects.push("refund"));
+      return Promise.all([other, Promise.all([charge, reserve]).catch(refund)]);
+    });
+    await handle.result();
+    assert.deepEqual(effects, ["charge", "refund"]);
+  });
+
+  test("does not wait for ever for a step that needs it", async (t) => {
+    const { clientStepExclusiveMs } = constants;
+    Object.assign(constants, { clientStepExclusiveMs: 100 });
+    t.after(() => Object.assign(constants, { clientStepExclusiveMs }));
+    const lock = gate();
+    const { handle } = await startTask(t, ({ step }) =>
+      Promise.all([
+        step.run("lock", () => lock.opened),
+        step.run("use", decline).catch(() => step.cleanup.run("unlock", () => lock.open())),
+      ]),
+    );
+    await handle.result();
+  });
+});
+
 describe("a handler that returns", () => {
   for (const parkedExecutions of [0, 100]) {
     test(`completes after its steps, but not its waits (${parkedExecutions} parked)`, async (t) => {
