@@ -82,6 +82,7 @@ export function finishHandler(model: Model, task: Task, item: Finish): Expected 
   if (outcome === "failed" && step) {
     if (step.kind === "run") task.attempts = task.maxAttempts;
     for (const other of own.steps) other.isCause = other === step;
+    if (step.cleanup && !task.ending) own.pinCompensation();
     task.isDecided ||= !own.steps.some(({ provisional }) => provisional);
   } else if (step) {
     own.unpin();

@@ -236,6 +236,7 @@ function suspend({ model, task, item, response }: ItemCall): Expected {
     awaited.length === new Set(item.names).size;
   if (awaited.length < new Set(item.names).size || own.isOutdated) return stepsHaveChanged;
   own.unpin();
+  if (!task.ending && awaited.every(({ cleanup }) => cleanup)) own.pinCompensation();
   own.settle();
   for (const step of own.steps) step.wasAwaited = awaited.includes(step);
   const overdue = own.steps.filter(

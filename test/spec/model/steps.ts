@@ -26,6 +26,7 @@ import {
 import {
   finishStep,
   hasFailed,
+  hasWorked,
   isPending,
   parentOf,
   replaceSteps,
@@ -88,11 +89,19 @@ function retryFinished(model: Model, task: Task, force = false): Expected {
 /** A task whose work must not continue runs again only for its failed cleanup steps. */
 function finishCleanup(model: Model, task: Task, named?: TaskStep): Expected {
   const { ending, isAbandoned } = task;
+  const state = task.state === "failed" ? "failed" : "canceled";
+  const failureReason = task.failureReason ?? undefined;
   const refusal = rerunKeepingSteps(model, task);
   if (refusal) return refusal;
   Object.assign(task, { isAbandoned });
+  const { steps } = stepsOf(task);
+  for (const step of named ? steps.slice(steps.indexOf(named)) : []) {
+    if (step.kind !== "child" || !step.provisional) continue;
+    step.provisional = undefined;
+    abandon(model, step);
+  }
   if (named) named.provisional = true;
-  task.ending = { state: "canceled", failureReason: undefined, ...ending, isConfirmed: true };
+  task.ending = { state, failureReason, ...ending, isConfirmed: true };
   task.ending.isFinal = true;
   stepsOf(task).retriedForCleanupIn = model.step;
   const own = stepsOf(task);
@@ -131,9 +140,6 @@ function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | 
   if (refusal) Object.assign(task, { ending, isDecided, isAbandoned });
   return refusal;
 }
-
-const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
-  rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
 
 const isHandled = (step: TaskStep) =>
   !step.provisional && (step.state === "failed" || step.state === "canceled");
@@ -182,14 +188,21 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   const first = own.named(fromStep);
   if (task.state === "leased" || isEnding(task)) return { code: "precondition_failed" };
   if (task.state === "deleted" || !first) return { code: "not_found" };
+  const later = own.steps.slice(own.steps.indexOf(first));
   const isFailedCleanup = first.cleanup && first.state === "failed";
   if (isFailedCleanup && !force && isFinished(task) && task.state !== "completed") {
     if (first.provisional) return retryFinished(model, task);
-    if (hasCompensated(model, task) || task.isAbandoned || task.ending?.isConfirmed)
+    const isInCleanup =
+      later.every((step) => step.cleanup) && later.some((step) => step.provisional);
+    if (hasCompensated(model, task) || task.isAbandoned || task.ending?.isConfirmed || isInCleanup)
       return repeat ? finishCleanup(model, task, first) : { code: "precondition_failed" };
   }
-  if (first.cleanup && task.ending && !force) return { code: "precondition_failed" };
-  const later = own.steps.slice(own.steps.indexOf(first));
+  const isCause = (step: TaskStep) =>
+    !step.cleanup &&
+    !later.includes(step) &&
+    (step.state === "failed" || step.state === "canceled");
+  if (first.cleanup && (task.ending || (force && own.steps.some(isCause))))
+    return { code: "precondition_failed" };
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
   const isUndone = body.compensated === true && mayBeUndone(task, later);
   if (!repeat && needsRepeat(task, later, isUndone)) return { code: "precondition_failed" };

@@ -81,6 +81,9 @@ interface Suspension {
 export const isPending = ({ state }: TaskStep): boolean =>
   state === "waiting" || state === "retrying" || state === "running";
 
+export const hasWorked = ({ kind, state, rounds = 0 }: TaskStep) =>
+  rounds > 0 || (state === "completed" && kind !== "sleep" && kind !== "signal");
+
 export const hasFailed = ({ state }: TaskStep): boolean =>
   state === "failed" || state === "canceled";
 
@@ -134,6 +137,14 @@ class TaskSteps {
     const dropped = this.steps.filter(isDropped);
     this.steps = this.steps.filter((step) => !dropped.includes(step));
     return dropped;
+  }
+
+  /** A replay must reach the compensation after which the handler has begun no work. */
+  pinCompensation(): void {
+    const last = this.steps.findLast((step) => !step.cleanup || hasWorked(step));
+    if (!last?.cleanup) return;
+    this.unpin();
+    last.pinned = true;
   }
 
   unpin(): void {

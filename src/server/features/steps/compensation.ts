@@ -45,14 +45,17 @@ function actionsOf(steps: readonly StepEntry[]): string {
 
 export function taskHasActed(steps: readonly StepEntry[]): QueueError {
   const [first] = steps;
+  const child = steps.find(
+    (step) => step.child && step.subject && step.state === entryState.failed,
+  );
   return new QueueError(
     "precondition_failed",
-    `the task or one of its children has already acted on the failure${actionsOf(steps)}: if that was a compensation of all its work, ` +
-      `repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep with compensated, --from-step --compensated); ` +
-      "only if it has undone nothing, such as an alert, continue with force" +
-      (steps.some(({ child }) => child)
-        ? "; a child's failed cleanup is finished by a retry of that child"
-        : ""),
+    `the task or one of its children has already acted on the failure${actionsOf(steps)}, and may need no retry: ` +
+      (child
+        ? `to finish a child's failed cleanup, retry that child, such as ${child.subject}; `
+        : "") +
+      `if that was a compensation of all its work, you can repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep with compensated, --from-step --compensated); ` +
+      "only if it has undone nothing, such as an alert, continue with force",
   );
 }
 
@@ -62,14 +65,14 @@ export const parentHasActed = new QueueError(
     `to start over, retry the parent from its first step (fromStep, --from-step); ${forceWarning}`,
 );
 
-/** Adds to the refusal of a retry how to finish the task's cleanup, if that has failed. */
+/** Replaces the refusal of a retry if the task's cleanup has failed, which the advice to use force would abandon. */
 export function withFailedCleanup(error: QueueError, steps: readonly StepEntry[]): QueueError {
   const failed = steps.filter(isFailedCleanup);
   if (failed.length === 0) return error;
   return new QueueError(
     error.code,
     `the cleanup has failed in ${listed(failed)}: unless a later step has replaced a failed one, ` +
-      `retry from it (fromStep, --from-step), which repeats no work; otherwise, ${error.message}`,
+      "retry from it (fromStep, --from-step), which runs only the cleanup",
   );
 }
 
@@ -109,6 +112,20 @@ export function noteCleanup(steps: TaskSteps): void {
   });
 }
 
+/**
+ * Called when only cleanup steps hold up a handler. An error outside steps may have led it there, and a replay
+ * without that error must not continue the work that it has undone.
+ */
+export function pinCompensation(steps: TaskSteps): void {
+  if (steps.flags & endingFlags) return;
+  const last = steps.select(isStepAt).findLast((step) => !isCleanup(step) || hasWorked(step));
+  if (!last || !isCleanup(last)) return;
+  steps.clearFlag(entryFlags.isPinned);
+  steps.updateStep(last.name, (step) => {
+    step.flags |= entryFlags.isPinned;
+  });
+}
+
 function hasWorked({ kind, state, count }: StepEntry): boolean {
   if (kind === entryKind.loop) return count > 0 || state === entryState.completed;
   return (kind === entryKind.run || kind === entryKind.child) && state === entryState.completed;
@@ -116,7 +133,7 @@ function hasWorked({ kind, state, count }: StepEntry): boolean {
 
 export const isOpenFailure = ({ flags }: StepEntry) => (flags & entryFlags.isProvisional) !== 0;
 
-const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
+export const isCleanup = ({ flags }: StepEntry) => (flags & entryFlags.isCleanup) !== 0;
 
 export const isFailedCleanup = (step: StepEntry) =>
   isCleanup(step) && step.state === entryState.failed;
@@ -147,6 +164,24 @@ function listed(steps: readonly StepEntry[]): string {
   return `the ${steps.length === 1 ? "step" : "steps"} ${names}${more}`;
 }
 
+const nothingToRepeat = refusal(
+  "the step belongs to the cleanup and has not failed, so there is nothing to repeat",
+);
+
+/** Refuses a forced retry that names a cleanup step, but would take back the failure that has led to it. */
+export function checkForcing(steps: TaskSteps, first: StepEntry): QueueError | null {
+  if (!isCleanup(first)) return null;
+  const isReopened = (step: StepEntry) =>
+    step.sequence < first.sequence &&
+    !isCleanup(step) &&
+    (isHandledFailure(step) || isOpenFailure(step));
+  const cause = steps.select(isStepAt).find(isReopened);
+  if (!cause && !(steps.flags & endingFlags)) return null;
+  return refusal(
+    `force would continue the task's work instead of the cleanup step ${quoted(first)}: if that is intended, retry ${cause ? `from the step ${quoted(cause)}` : "without fromStep"}`,
+  );
+}
+
 /** Returns why a retry needs `force` to drop the task's last steps, or null. */
 export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): QueueError | null {
   const { flags } = steps;
@@ -156,23 +191,25 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
   const owed = dropped.find((step) =>
     isOpenFailure(step) ? isCleanup(step) : isOver && isFailedCleanup(step),
   );
+  if (owed && steps.block.get(col.STATE, steps.offset) === taskState.completed)
+    return refusal(
+      `the task has completed although its cleanup step ${quoted(owed)} has failed: do that step's work in a new task; force drops it`,
+    );
   if (owed)
     return refusal(
       `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step has replaced it; force drops it`,
     );
-  if (first.flags & entryFlags.isCleanup && flags & endingFlags)
-    return refusal(
-      "the step belongs to the cleanup and has not failed, so there is nothing to repeat",
-    );
+  if (isCleanup(first) && flags & endingFlags) return nothingToRepeat;
   if (!mayCompensate(steps, dropped)) return null;
   const isKeptWork = (step: StepEntry) =>
     step.sequence < first.sequence && (hasWorked(step) || step.kind === entryKind.loop);
   const work = steps.select(isStepAt).find(isKeptWork);
   const cause =
     "the task has acted on a failure or a timeout, or run a cleanup, which may have undone";
+  if (work && isCleanup(first) && hasWorked(first)) return nothingToRepeat;
   if (work)
     return refusal(
-      `${cause} the earlier step ${quoted(work)}: retry from that step, or with force to keep its result`,
+      `${cause} the earlier step ${quoted(work)}: to start over, retry from that step; ${forceWarning}`,
     );
   if ((flags & stepFlags.isWatched) === 0) return null;
   return refusal(

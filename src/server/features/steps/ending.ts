@@ -25,6 +25,7 @@ import {
   unretriableFlags,
   withoutEnding,
 } from "./column.ts";
+import { isCleanup, pinCompensation } from "./compensation.ts";
 import {
   type EntryTest,
   entryFlags,
@@ -95,6 +96,7 @@ export function finishHandler(steps: TaskSteps, change: StepChange): QueueError 
     if (step?.kind === entryKind.run)
       block.set(col.ATTEMPTS, offset, block.get(col.MAX_ATTEMPTS, offset));
     state.touch(block);
+    if (step && isCleanup(step)) pinCompensation(steps);
     if (!steps.some(isOpenFailureAt)) steps.flags |= stepFlags.isDecided;
   }
   steps.commit();

@@ -23,6 +23,7 @@ import { addToBacklog } from "./backlog.ts";
 import { releaseStep } from "./children.ts";
 import {
   endingFlags,
+  reasonUnit,
   setStepColumns,
   stepFlags,
   stepFlagsOf,
@@ -33,8 +34,10 @@ import {
 } from "./column.ts";
 import {
   checkDropping,
+  checkForcing,
   checkRepeating,
   inProgress,
+  isCleanup,
   isFailedCleanup,
   isOpenFailure,
   keptKeysOf,
@@ -58,7 +61,7 @@ import {
   lastingFlags,
   type StepEntry,
 } from "./entry.ts";
-import { noBytes } from "./failure.ts";
+import { failureOfTask, noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
 import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
@@ -106,14 +109,18 @@ function rejectionOf(state: State, task: TaskPlace, flags: number, isForced: boo
 }
 
 /** Retries a task whose guards are prefetched. Returns why it does not run again, or null. */
-export function retryOneTask(state: State, task: TaskPlace, options: RetryOptions) {
+export function retryOneTask(
+  state: State,
+  task: TaskPlace,
+  options: RetryOptions,
+): QueueError | null {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
   if (!options.repeats && wouldRepeat(state, block, offset)) return taskHasCompleted;
   const undo = failedCleanupOf(state, task, options);
   if (undo && !isOpenFailure(undo)) {
     if (!options.repeats) return mayBeReplaced(undo, directoryOf(state, task).select(isStepAt));
-    return retryKeepingSteps(state, task, false) ?? repeatCleanupStep(state, task, undo);
+    return retryCleanup(state, task, undo);
   }
   if (!undo && options.name !== "") return retryFromStep(state, task, options);
   if (!isFinished(current)) {
@@ -124,7 +131,7 @@ export function retryOneTask(state: State, task: TaskPlace, options: RetryOption
   if (isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
     return retryKeepingSteps(state, task, isForced) ?? reopenAll(state, task);
   if (current !== taskState.completed && owesOnlyCleanup(state, task))
-    return retryKeepingSteps(state, task, isForced) ?? continueCleanup(state, task);
+    return retryCleanup(state, task);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, options);
   return refused === 0 ? null : rejectionOf(state, task, stepFlagsOf(block, offset), isForced);
 }
@@ -149,31 +156,47 @@ function failedCleanupOf(state: State, task: TaskPlace, { name, isForced }: Retr
   const steps = new TaskSteps(state, task.block, task.offset);
   const step = steps.step(name);
   if (!step || !isFailedCleanup(step)) return null;
-  const hasCleanedUp = steps.flags & stepFlags.isEndConfirmed || isOver(state, task);
+  const later = steps.select(isStepAt).filter(({ sequence }) => sequence > step.sequence);
+  const hasCleanedUp =
+    steps.flags & stepFlags.isEndConfirmed ||
+    isOver(state, task) ||
+    (later.every(isCleanup) && later.some(isOpenFailure));
   return hasCleanedUp || isOpenFailure(step) ? step : null;
 }
 
-/** Reopens a failure that other steps have followed. Only the operator knows that none was its fallback. */
-function repeatCleanupStep(state: State, task: TaskPlace, { name }: StepEntry): null {
-  const steps = new TaskSteps(state, task.block, task.offset);
-  steps.updateStep(name, (step) => {
-    step.flags |= entryFlags.isProvisional;
-  });
-  steps.commit();
-  return continueCleanup(state, task);
-}
-
-/** Lets only the cleanup steps of a retried task run. Unless it was in a cleanup, it then ends as canceled. */
-function continueCleanup(state: State, { block, offset }: TaskPlace): null {
-  const { endsCanceled, isEndConfirmed, isRetried, hasChildren } = stepFlags;
-  const flags = stepFlagsOf(block, offset) & ~(unsettledFlags | stepFlags.isDecided);
-  const ending = flags & endingFlags || endsCanceled;
-  setStepColumns(state, block, offset, flags | ending | isEndConfirmed | isRetried);
+/**
+ * Retries a task so that only its cleanup steps run. It then ends as it did before them.
+ * @param named - a failure to reopen although other steps have followed it
+ */
+function retryCleanup(state: State, task: TaskPlace, named?: StepEntry): QueueError | null {
+  const { block, offset } = task;
+  const { endsCanceled, endsFailed, isEndConfirmed, isRetried, hasChildren } = stepFlags;
+  // The retry erases the outcome, which the ending needs.
+  const failure = block.get(col.STATE, offset) === taskState.failed && failureOfTask(state, task);
+  const [link, reason] = [block.get(col.RESULT, offset), block.get(col.FAILURE_REASON, offset)];
+  const rejection = retryKeepingSteps(state, task, false);
+  if (rejection) return rejection;
   const steps = new TaskSteps(state, block, offset);
+  if (named) steps.update(isStepAt, (step) => void markForRepeat(steps, step, named));
+  steps.flags &= ~(unsettledFlags | stepFlags.isDecided);
+  if ((steps.flags & endingFlags) === 0) {
+    steps.flags |= failure ? endsFailed + reason * reasonUnit : endsCanceled;
+    steps.beginEnding(link, failure || null);
+  }
+  steps.flags |= isEndConfirmed | isRetried;
   steps.sealEnding();
   steps.commit();
-  if (flags & hasChildren) addToBacklog(state, "align", block, offset);
+  if (steps.flags & hasChildren) addToBacklog(state, "align", block, offset);
   return null;
+}
+
+/** A later child stays failed. It may be the fallback, and would run again without the handler's call. */
+function markForRepeat(steps: TaskSteps, step: StepEntry, { sequence }: StepEntry): void {
+  if (step.sequence === sequence) step.flags |= entryFlags.isProvisional;
+  else if (step.sequence > sequence && step.child && isOpenFailure(step)) {
+    step.flags &= ~entryFlags.isProvisional;
+    sendToChild(steps, step, "abandon");
+  }
 }
 
 /** Hides the steps from `retryTasks`, which would refuse the task, or drop all of a completed one. */
@@ -246,7 +269,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   }
   const dropped = stored.select(isStepAt).filter(({ sequence }) => sequence >= first.sequence);
   const refusal =
-    (options.isForced ? null : checkDropping(stored, dropped)) ??
+    (options.isForced ? checkForcing(stored, first) : checkDropping(stored, dropped)) ??
     (options.repeats ? null : checkRepeating(stored, dropped, options.isCompensated));
   if (refusal) return refusal;
   const isUndone = options.isCompensated && mayBeUndone(stored, dropped);

@@ -238,14 +238,12 @@ export class TaskSteps extends StepDirectory {
   }
 
   /** Records why the task ends, and cancels what it waits for. Its children end by themselves. */
-  private beginEnding(): void {
-    const ending = newEntry(entryKind.ending, "");
-    ending.link = this.block.get(col.RESULT, this.offset);
-    const hasFailed = (this.flags & stepFlags.endsFailed) !== 0;
-    this.append(
-      ending,
-      hasFailed ? encodeRow(failureCodec, failureOfTask(this.state, this)) : null,
-    );
+  beginEnding(
+    link = this.block.get(col.RESULT, this.offset),
+    failure = this.flags & stepFlags.endsFailed ? failureOfTask(this.state, this) : null,
+  ): void {
+    const ending = { ...newEntry(entryKind.ending, ""), link };
+    this.append(ending, failure && encodeRow(failureCodec, failure));
     const isUnsettled = (this.flags & unsettledFlags) !== 0;
     this.update(isWaitingAt, (entry) => {
       const isWait = entry.kind !== entryKind.child && entry.kind !== entryKind.loop;

@@ -7,6 +7,7 @@ import { enqueueTasks, operations } from "../../../engine/queue/transition.ts";
 import { changeFlags, namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { cancelOverdueChildren } from "./children.ts";
 import { setStepColumns, stepFlags, stepFlagsOf, unsettledFlags } from "./column.ts";
+import { isCleanup, pinCompensation } from "./compensation.ts";
 import { entryFlags, entryKind, entryState, isStepAt } from "./entry.ts";
 import { failedStepOf, failureCodec, recordFailure } from "./failure.ts";
 import type { TaskSteps } from "./state.ts";
@@ -33,15 +34,18 @@ export function suspend(steps: TaskSteps, change: StepChange): QueueError | null
   if (steps.flags & stepFlags.isOutdated) return stepsHaveChanged;
   let flags = 0;
   let lastStartMs = 0;
+  let awaitsWork = false;
   steps.update(isStepAt, (step) => {
     lastStartMs = Math.max(lastStartMs, step.startedMs);
     step.flags &= ~(entryFlags.isAwaited | entryFlags.isPinned);
     if (step.kind === entryKind.loop || !unknown.delete(step.name)) return true;
     step.flags |= entryFlags.isAwaited;
+    awaitsWork ||= !isCleanup(step);
     if (step.state === entryState.waiting) flags |= awaitedFlags[step.kind] as number;
     return true;
   });
   if (unknown.size > 0) return stepsHaveChanged;
+  if (!awaitsWork) pinCompensation(steps);
   // The time doubles with each resumption that starts no step, so their number is logarithmic.
   const coalesceMs = Math.max(timeMs - lastStartMs, constants.stepCoalesceMs);
   steps.header.coalesceUntil = change.flags & changeFlags.coalesces ? timeMs + coalesceMs : 0;

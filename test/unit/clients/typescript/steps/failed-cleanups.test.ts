@@ -208,6 +208,111 @@ for (const [cause, handler] of Object.entries<(step: Step) => Promise<unknown>>(
   });
 }
 
+test("a refund can be retried after its fallback has failed too, and no flag ships instead", async (t) => {
+  const effects: string[] = [];
+  let isDown = true;
+  const call = (name: string) => () => (isDown ? fail() : effects.push(name));
+  const { handle, advance, client } = await startTask(t, async ({ step }) => {
+    await step.run("charge", () => effects.push("charge"));
+    const credit = () => step.cleanup.run("credit", fail);
+    const undo = () => step.cleanup.run("refund", call("refund")).catch(credit);
+    await step.run("ship", call("ship")).finally(undo);
+  });
+  const retry = (flags: object) => client.tasks.retry(handle.id, { fromStep: "refund", ...flags });
+  await advance("1m");
+  isDown = false;
+  await assert.rejects(retry({}), { field: "repeat" });
+  await assert.rejects(retry({ repeat: true, force: true }), /instead of the cleanup/u);
+  await retry({ repeat: true });
+  await advance("1m");
+  await assert.rejects(retry({ repeat: true }), /nothing to repeat/u);
+  await assert.rejects(retry({ repeat: true, force: true }), /instead of the cleanup/u);
+  await assert.rejects(client.tasks.retry(handle.id), /may need no retry/u);
+  assert.deepEqual([(await handle.get()).state, effects], ["failed", ["charge", "refund"]]);
+});
+
+test("a retry of a refund does not run the child that has failed as its fallback", async (t) => {
+  const effects: string[] = [];
+  let isDown = true;
+  const call = (name: string) => () => (isDown ? fail() : effects.push(name));
+  const credit = defineTask({ name: "credit", handler: (_: object) => call("credit")() });
+  const handler = ({ step }: HandlerContext) => {
+    const fallback = () => step.cleanup.invoke(credit, {}, { name: "credit" });
+    const undo = () => step.cleanup.run("refund", call("refund")).catch(fallback);
+    return step.run("ship", fail).finally(undo);
+  };
+  const { handle, advance, client } = await startTask(t, handler, { others: [credit] });
+  await advance("1m");
+  isDown = false;
+  await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
+  await advance("1m");
+  assert.deepEqual(effects, ["refund"]);
+});
+
+test("finishing the cleanup of a shipped order does not cancel it", async (t) => {
+  const effects: string[] = [];
+  let isDown = true;
+  const job = defineTask({
+    name: "order",
+    handler: (_: object, { step }: HandlerContext) =>
+      step
+        .run("ship", () => effects.push("ship"))
+        .finally(() => step.cleanup.run("unlock", () => (isDown ? fail() : effects.push("unlock"))))
+        .finally(() => step.cleanup.run("close", succeed)),
+    onCancel: () => void effects.push("refund"),
+  });
+  const { client, advance, close } = await createTestServer({ tasks: [job] });
+  t.after(close);
+  const handle = await client.tasks.enqueue(job, {});
+  await advance("1m");
+  const { failureReason } = await handle.get();
+  isDown = false;
+  await client.tasks.retry(handle.id, { fromStep: "unlock", repeat: true });
+  await advance("1m");
+  const task = await handle.get();
+  assert.deepEqual(
+    [task.state, task.error, task.failureReason, effects],
+    ["failed", "down", failureReason, ["ship", "unlock"]],
+  );
+});
+
+for (const delay of ["retry", "backoff"]) {
+  test(`an order that an error outside steps has refunded is not shipped after a ${delay}`, async (t) => {
+    const effects: string[] = [];
+    let isDown = true;
+    const handler = async ({ step }: HandlerContext) => {
+      await step.run("charge", () => effects.push("charge"));
+      try {
+        if (isDown) throw new Error("the address lookup has failed");
+        await step.run("ship", () => effects.push("ship"));
+      } catch (error) {
+        await step.cleanup.run("refund", () => effects.push("refund"));
+        await step.cleanup.run("notify", () => {
+          if (!isDown) return effects.push("notify");
+          isDown = false;
+          throw new (delay === "retry" ? FailTask : Error)("down");
+        });
+        throw error;
+      }
+    };
+    const worker = { parkedExecutions: 0 };
+    const { handle, advance, client } = await startTask(t, handler, { worker });
+    await advance("1m");
+    if (delay === "retry") await client.tasks.retry(handle.id);
+    await advance("1m");
+    assert.deepEqual(effects, ["charge", "refund", "notify"]);
+  });
+}
+
+test("a retry of a completed task's failed cleanup is not advised to start over", async (t) => {
+  const { handle, client } = await startTask(t, ({ step }) =>
+    step.cleanup.run("unlock", fail).catch(succeed),
+  );
+  await handle.result();
+  const retry = client.tasks.retry(handle.id, { fromStep: "unlock", repeat: true });
+  await assert.rejects(retry, /in a new task/u);
+});
+
 const cancels: [string, string, (step: Step) => Promise<unknown>][] = [
   [
     "a fallback long before it",

@@ -392,10 +392,11 @@ test("a child's failed refund is finished, not dropped, after its parent has com
   await advance("1m");
   await assert.rejects(client.tasks.retry(handle.id, { fromStep: "pay" }), { field: "repeat" });
   const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
-  for (const state of ["failed", "canceled"]) {
+  for (const refund of ["failed", "completed"]) {
     await client.tasks.retry(childId);
     await advance("1m");
-    assert.equal((await client.tasks.get(childId)).state, state);
+    assert.equal((await client.tasks.get(childId)).state, "failed");
+    assert.equal((await client.tasks.getStep(childId, "refund")).state, refund);
     repair();
   }
   assert.deepEqual(effects, ["charge", "refund"]);
@@ -460,7 +461,7 @@ for (const cause of ["failure", "timeout"]) {
     );
     await advance("1m");
     repair();
-    await assert.rejects(client.tasks.retry(handle.id), /retry of that child/u);
+    await assert.rejects(client.tasks.retry(handle.id), /retry that child, such as [\da-f-]{36}/u);
     const { childId = "" } = await client.tasks.getStep(handle.id, "pay");
     await client.tasks.retry(childId);
     await advance("1m");
