@@ -44,11 +44,16 @@ import {
   type StepEntry,
   stateOf,
   waitingOf,
+  withFlag,
 } from "./entry.ts";
-import { failureCodec, failureOfTask } from "./failure.ts";
+import { failureCodec, failureOfTask, plainFailure } from "./failure.ts";
 import { type SignalFinder, signalFinder, signalFor } from "./inbox.ts";
 
 export const isEndingEntry = ofKind(entryKind.ending);
+
+const cleanupWasRetried = plainFailure(
+  "a retry has finished the task's cleanup; its steps and attempts show what had failed",
+);
 
 export class TaskSteps extends StepDirectory {
   readonly block: TaskBlock;
@@ -265,9 +270,11 @@ export class TaskSteps extends StepDirectory {
     if (this.flags & stepFlags.isUnwound) this.sealEnding();
     this.flags &= ~stepFlags.isUnwound;
     // The task ends with the error that has led to the compensation, not with that of the compensation.
+    if ((this.flags & stepFlags.endsFailed) === 0) return;
     const last = this.select(isWorkAt).at(-1);
-    const hasFailed = this.flags & stepFlags.endsFailed && last?.state === entryState.failed;
-    const value = hasFailed ? this.wholeValue(last) : null;
+    const cause = this.find(withFlag(entryFlags.isCause));
+    let value = last?.state === entryState.failed ? this.wholeValue(last) : null;
+    if (cause && !this.refuses(cause.flags)) value ??= encodeRow(failureCodec, cleanupWasRetried);
     if (value) this.update(isEndingEntry, (ending) => void this.setValue(ending, value));
   }
 

@@ -270,9 +270,10 @@ test("finishing the cleanup of a shipped order does not cancel it", async (t) =>
   await client.tasks.retry(handle.id, { fromStep: "unlock", repeat: true });
   await advance("1m");
   const task = await handle.get();
+  assert.match(String(task.error), /a retry has finished/u);
   assert.deepEqual(
-    [task.state, task.error, task.failureReason, effects],
-    ["failed", "down", failureReason, ["ship", "unlock"]],
+    [task.state, task.failureReason, effects],
+    ["failed", failureReason, ["ship", "unlock"]],
   );
 });
 
