@@ -382,6 +382,24 @@ test("a child beyond `maxFailed` is purged together with its parent in a workflo
   ]);
 });
 
+test("a canceled child reports before its own cleanup child is canceled", async () => {
+  const send = (taskId: string, item: object) =>
+    request("POST /tasks/steps", {}, { items: [{ taskId, leaseToken: "latest", ...item }] });
+  const undo = (taskId: string, payload: string) =>
+    send(taskId, { op: "invoke", name: "undo", cleanup: true, task: { queue: "a", payload } });
+  await check(1, [
+    request("POST /tasks", {}, { queue: "a", payload: "p" }),
+    request(claimRoute, {}, {}),
+    undo("p", "c"),
+    request(claimRoute, {}, {}),
+    send("c", { op: "wait", name: "v", timeoutSeconds: 0.1 }),
+    undo("c", "g"),
+    { kind: "wait", ms: 1000 },
+    request("POST /tasks/:id/cancel", { id: "p" }, { force: true }),
+    request("POST /tasks/:id/retry", { id: "p" }, {}),
+  ]);
+});
+
 test("two queues with the same two limits do not each hold the permit that the other needs", async () => {
   const join = (queue: string) => request("PUT /queues/:queue", { queue }, { limits: ["m", "n"] });
   await check(4, [

@@ -323,8 +323,9 @@ export const steps: Feature = (model) => ({
     if (task.state === "completed") task.isAbandoned = false;
     if (task.state === "completed" || (!task.ending && isUnfinished(task))) task.isDecided = false;
     if (isUnfinished(task) || !unfinishedStates.some((state) => state === from)) return;
-    if (task.state === "canceled" || task.state === "deleted") cancelChildren(model, own.steps);
+    // The report describes the task at its end, which its children have yet to learn of.
     reportToParent(model, task);
+    if (task.state === "canceled" || task.state === "deleted") cancelChildren(model, own.steps);
   },
 
   update() {
