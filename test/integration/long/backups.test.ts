@@ -5,11 +5,10 @@
  * cluster.
  */
 import assert from "node:assert/strict";
-import { createReadStream, createWriteStream, rmSync } from "node:fs";
-import { Readable } from "node:stream";
-import { pipeline } from "node:stream/promises";
-import type { ReadableStream } from "node:stream/web";
+import { execFile } from "node:child_process";
+import { createReadStream, rmSync } from "node:fs";
 import { afterEach, test } from "node:test";
+import { promisify } from "node:util";
 import { constants } from "../../../src/common/base/constants/index.ts";
 import { formatTaskId } from "../../../src/common/base/task/id.ts";
 import { taskStates } from "../../../src/common/base/task/state.ts";
@@ -28,6 +27,7 @@ import { createSystemFiles } from "../../../src/server/config/system-files.ts";
 import { moduleRegistry } from "../../../src/server/node/features.ts";
 import { readArchive } from "../../../src/server/ops/backup/archive.ts";
 import { restoreDirectory } from "../../../src/server/ops/backup/restore.ts";
+import { program, requires } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { makeDirectory, runQuorumq, startServer } from "../process.ts";
 import { SteadyLoad } from "./steady-load.ts";
@@ -40,8 +40,7 @@ const intoServer = 10;
 const intoFive = 50;
 /**
  * Throughput is measured around one backup in four: for a period without a backup, and for the same
- * period with one. A small backup is brief, and meanwhile the clients in this process compete with
- * its reader.
+ * period with one.
  */
 const measuredIn = 4;
 const windowMs = 1000;
@@ -186,57 +185,60 @@ function wait(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
+/** Downloads in another process. In this one, the download itself slows the clients by a tenth. */
 async function save(url: string, file: string): Promise<void> {
-  const response = await fetch(`${url}/v1/admin/backup`);
-  assert.equal(response.status, 200);
-  await pipeline(Readable.fromWeb(response.body as ReadableStream), createWriteStream(file));
+  await promisify(execFile)("curl", ["-fsS", "-o", file, `${url}/v1/admin/backup`]);
 }
 
-test(`${backups} backups under load have each acknowledged task once, wherever they are restored`, async (t) => {
-  cluster = await Cluster.start({ shards });
-  const load = new SteadyLoad(cluster);
-  const { made, completed } = load;
-  const source = await cluster
-    .until("tasks", async () => (made.length > 200 ? true : null))
-    .then(async () => (await cluster?.followers())?.[0] as ClusterNode);
-  const unknown = new Set<string>();
-  const calm = { tasks: 0, ms: 0 };
-  const saving = { tasks: 0, ms: 0 };
-  const measured = async (sum: typeof calm, work: () => Promise<unknown>) => {
-    const [tasks, fromMs] = [made.length, performance.now()];
-    await work();
-    sum.tasks += made.length - tasks;
-    sum.ms += performance.now() - fromMs;
-  };
-  for (let i = 0; i < backups; i++) {
-    const file = `${directory.path}/${i}.tar`;
-    const isMeasured = i % measuredIn === 1;
-    load.goOn();
-    await (isMeasured ? measured(calm, () => wait(windowMs)) : wait(shortMs));
-    const before = { made: made.length, completed: completed.length };
-    if (!isMeasured) await save(source.url, file);
-    else await measured(saving, () => Promise.all([save(source.url, file), wait(windowMs)]));
-    load.hold();
-    const found = await readBackup(file, i);
-    rmSync(file);
-    const lost = made.slice(0, before.made).filter((id) => !found.has(id));
-    assert.deepEqual(lost, [], `backup ${i}: acknowledged, and not there`);
-    const again = completed
-      .slice(0, before.completed)
-      .filter((id) => found.get(id) !== "completed");
-    assert.deepEqual(again, [], `backup ${i}: completed, and to be done again`);
-    for (const id of found.keys()) unknown.add(id);
-  }
-  await load.end();
-  for (const id of made) unknown.delete(id);
-  assert.deepEqual([...unknown], [], "never created");
-  const rates = [calm, saving].map(({ tasks, ms }) => (tasks / ms) * 1000);
-  const [alone = 0, under = 0] = rates;
-  t.diagnostic(
-    `${made.length} tasks; ${alone.toFixed()} a second, ${under.toFixed()} while a backup was taken`,
-  );
-  assert.ok(
-    under >= alone * throughputShareMin,
-    `the load went down to ${(under / alone).toFixed(2)}`,
-  );
-});
+test(
+  `${backups} backups under load have each acknowledged task once, wherever they are restored`,
+  requires(program("curl")),
+  async (t) => {
+    cluster = await Cluster.start({ shards });
+    const load = new SteadyLoad(cluster);
+    const { made, completed } = load;
+    const source = await cluster
+      .until("tasks", async () => (made.length > 200 ? true : null))
+      .then(async () => (await cluster?.followers())?.[0] as ClusterNode);
+    const unknown = new Set<string>();
+    const calm = { tasks: 0, ms: 0 };
+    const saving = { tasks: 0, ms: 0 };
+    const measured = async (sum: typeof calm, work: () => Promise<unknown>) => {
+      const [tasks, fromMs] = [made.length, performance.now()];
+      await work();
+      sum.tasks += made.length - tasks;
+      sum.ms += performance.now() - fromMs;
+    };
+    for (let i = 0; i < backups; i++) {
+      const file = `${directory.path}/${i}.tar`;
+      const isMeasured = i % measuredIn === 1;
+      load.goOn();
+      await (isMeasured ? measured(calm, () => wait(windowMs)) : wait(shortMs));
+      const before = { made: made.length, completed: completed.length };
+      if (!isMeasured) await save(source.url, file);
+      else await measured(saving, () => Promise.all([save(source.url, file), wait(windowMs)]));
+      load.hold();
+      const found = await readBackup(file, i);
+      rmSync(file);
+      const lost = made.slice(0, before.made).filter((id) => !found.has(id));
+      assert.deepEqual(lost, [], `backup ${i}: acknowledged, and not there`);
+      const again = completed
+        .slice(0, before.completed)
+        .filter((id) => found.get(id) !== "completed");
+      assert.deepEqual(again, [], `backup ${i}: completed, and to be done again`);
+      for (const id of found.keys()) unknown.add(id);
+    }
+    await load.end();
+    for (const id of made) unknown.delete(id);
+    assert.deepEqual([...unknown], [], "never created");
+    const rates = [calm, saving].map(({ tasks, ms }) => (tasks / ms) * 1000);
+    const [alone = 0, under = 0] = rates;
+    t.diagnostic(
+      `${made.length} tasks; ${alone.toFixed()} a second, ${under.toFixed()} while a backup was taken`,
+    );
+    assert.ok(
+      under >= alone * throughputShareMin,
+      `the load went down to ${(under / alone).toFixed(2)}`,
+    );
+  },
+);
