@@ -183,6 +183,29 @@ class StepTest(StepCase):
         )
         self.assertEqual(trail, ["refund"])
 
+    def test_a_replay_skips_a_cleanup_step_only_after_a_forced_retry(self):
+        trails = {"ship": [], "return": []}
+
+        def handler(payload, context):
+            step, trail = context.step, trails[payload]
+            step.run("charge", lambda: None)
+            if not trail:
+                step.cleanup.run("refund", lambda: trail.extend(self.names(context.task)))
+                step.wait_for("reviewed")
+            if payload == "ship":
+                step.run("ship", lambda: trail.append("ship"))
+
+        self.work(handler)
+        for payload, trail in trails.items():
+            handle = self.enqueue(payload)
+            self.suspended(handle)
+            handle.signal("reviewed")
+            self.assertIn("does not reach the step 'refund'", str(self.failure_of(handle)))
+            self.assertEqual(trail, ["charge", "refund"])
+            self.client.tasks.retry(handle.id, force=True)
+            handle.result(DEADLINE)
+        self.assertEqual(trails["ship"], ["charge", "refund", "ship"])
+
     @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
     def test_the_time_limit_of_a_step_fails_its_attempt_even_if_it_hangs(self):
         release = threading.Event()

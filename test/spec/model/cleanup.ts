@@ -122,6 +122,11 @@ export function reopenFailures(model: Model, task: Task): void {
     if (task.ending && own.isUnwound) task.ending.isFinal = true;
     own.isUnwound = false;
   }
-  own.drop((step) => step.state === "retrying" || (isOpen(step) && !reopen(model, step)));
+  own.drop((step) => {
+    const isOver = step.state === "retrying" || (isOpen(step) && !reopen(model, step));
+    if (!isOver || step.kind !== "run" || !step.cleanup || task.ending) return isOver;
+    Object.assign(step, { state: "retrying", attempts: 0, error: undefined, until: undefined });
+    return false;
+  });
   own.forgetHandler();
 }

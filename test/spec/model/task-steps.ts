@@ -20,6 +20,7 @@ export interface TaskStep {
   /** Whether the cancel of its child may have arrived before that of its own task. */
   mayHaveFailed?: boolean;
   pinned?: true | undefined;
+  waived?: true;
   /** Whether a cleanup step has begun before the child finished, and whether the child or a round has compensated. */
   precedesCleanup?: boolean;
   hasCompensated?: boolean;
@@ -220,6 +221,7 @@ class TaskSteps {
       provisional,
       cleanup,
       pinned,
+      waived: step.waived,
       attempts,
       rounds,
       childId: child?.id,

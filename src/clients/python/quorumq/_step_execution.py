@@ -383,6 +383,10 @@ class StepExecution:
             await self.until(self._are_branches_quiet)
             await self.until(is_drained)
         self._phase = "ended"
+        # A result must not stand for work that was undone.
+        skipped = self.log.next_cleanup() if self.log.used and not has_raised else None
+        if skipped is not None and not await self.has_branches():
+            self._fail_for_skipping(skipped)
 
     async def has_branches(self) -> bool:
         """Whether a handler that has raised may have left other branches behind."""
@@ -712,7 +716,7 @@ class StepExecution:
             return False
         if self.link.is_stopping and call.kind in ("run", "loop") and not self._is_refused(call):
             return False
-        if call.step is None and self.log.is_pin_unreached and self.log.ending is None:
+        if call.step is None and self._leaves_path(call):
             return False
         if call.rounds is None:
             return True
@@ -720,6 +724,22 @@ class StepExecution:
         prefix = round_prefix(call.name, call.rounds - 1)
         inner = (one for one in self._calls if one.name.startswith(prefix))
         return self._changes == 0 and all(o.step is not None or o.is_busy for o in inner)
+
+    def _leaves_path(self, call: Call) -> bool:
+        """Whether a new step must wait for a stored one.
+
+        Work in the place of a cleanup would continue what that has undone.
+        """
+        if not call.is_cleanup and not self.log.is_pin_unreached:
+            self.log.pinned = self.log.next_cleanup()
+        return self.log.is_pin_unreached and self.log.ending is None
+
+    def _fail_for_skipping(self, name: str | None) -> None:
+        self.fail(
+            f"the handler does not reach the step {name!r} of its last attempt. "
+            "An error outside a step has changed its path: move the code that can fail into "
+            "step.run. If the code has changed and no work was undone, retry the task with force"
+        )
 
     def _in_turn(self, due: list[Call]) -> list[Call]:
         """Returns the due calls that may begin now.
@@ -801,8 +821,9 @@ class StepExecution:
         self.changed()
 
     def _needs_announcement(self, call: Call) -> bool:
-        is_new_work = call.step is None and not call.is_cleanup and self.log.ending is None
-        return is_new_work and call.lead_ms > _ANNOUNCED_LEAD_MS
+        """A cleanup step is stored first too, because a replay must not skip it."""
+        is_new = call.step is None and self.log.ending is None
+        return is_new and (call.is_cleanup or call.lead_ms > _ANNOUNCED_LEAD_MS)
 
     def _refuses_timeout(self, calls: list[Call]) -> bool:
         """Its timer would not survive a suspension, and a replay would not know that it fired."""
@@ -954,12 +975,11 @@ class StepExecution:
     async def _rest_blocked(self) -> None:
         if self.link.is_stopping:
             await self._hand_back()
-        elif not (self._waits_for_call_before(math.inf) or self._holds_for(self.log.grace_seconds)):
-            self.fail(
-                f"the handler does not reach the step {self.log.pinned!r} of its last attempt. "
-                "An error outside a step has changed its path: move the code that can fail into "
-                "step.run. If the code has changed, retry the task from a step"
-            )
+            return
+        # Another branch may be slower than before.
+        seconds = max(self.log.grace_seconds, 0 if self._are_idle() else _EXCLUSIVE_SECONDS)
+        if not (self._waits_for_call_before(math.inf) or self._holds_for(seconds)):
+            self._fail_for_skipping(self.log.pinned)
             # The cleanup steps of this attempt are not held back.
             self.log.pinned = None
 

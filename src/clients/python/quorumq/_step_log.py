@@ -137,6 +137,8 @@ class StepLog:
         """The steps up to this order are final and known."""
         # The steps of earlier executions, from the last to finish.
         self._earlier: list[Json] = []
+        # The cleanup steps that the handler may not have called yet, and that no retry has waived.
+        self._cleanups: set[str] = set()
         self._last_order = 0.0
         self._opened_order = 0
 
@@ -149,6 +151,7 @@ class StepLog:
             self.grace_seconds = response.get("graceMs", 0) / 1000
             self.pinned = next((one["name"] for one in steps if one.get("pinned")), None)
             self._opened_order = max((one.get("order", 0) for one in steps), default=0)
+            self._cleanups = {o["name"] for o in steps if "cleanup" in o and "waived" not in o}
             # A hook does not wait for the calls of a handler that is not replayed.
             is_replayed = not response.get("ending", {}).get("unwound")
             self._earlier = [o for o in steps if "leadMs" in o and (is_replayed or "cleanup" in o)]
@@ -190,6 +193,16 @@ class StepLog:
     @property
     def is_pin_unreached(self) -> bool:
         return self.pinned is not None and self.pinned not in self.used
+
+    def next_cleanup(self) -> str | None:
+        """Returns the cleanup step that an earlier execution has begun at this point."""
+        self._cleanups = self._cleanups - self.used
+        if not self._cleanups or self.ending is not None:
+            return None
+        following = None
+        for step in sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf)):
+            following = None if step["name"] in self.used else following or step["name"]
+        return following if following in self._cleanups else None
 
     def first_uncalled(self) -> Json | None:
         """Returns the first step that an earlier execution has called, and this one has not."""

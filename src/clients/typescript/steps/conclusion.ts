@@ -95,6 +95,7 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
     if (!outcome.hasThrown && execution.owesCalls) return drain(execution, outcome);
   }
   execution.phase = "closed";
+  if (!outcome.hasThrown) execution.checkPath();
   const { violation } = execution;
   return violation === null ? outcome : { hasThrown: true, value: violation };
 }

@@ -702,7 +702,7 @@ export class StepExecution implements StepListener {
   /**
    * Runs or begins a step, and stores that.
    * @param isLate - whether it follows work outside steps. A cleanup could not tell whether such a `run`
-   * has begun, so it is stored first.
+   * has begun, so it is stored first. So is a cleanup step, which a replay must not skip.
    */
   private async begin(call: Call, isLate: boolean): Promise<void> {
     const { spec } = call;
@@ -714,7 +714,7 @@ export class StepExecution implements StepListener {
     }
     try {
       if (call.step === undefined) this.checkCapacity(call);
-      if (isLate && kind === "run" && !spec.isCleanup && !call.step && this.log.ending === null) {
+      if ((isLate || spec.isCleanup) && kind === "run" && !call.step && this.log.ending === null) {
         const stored = await this.announce(call);
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
@@ -811,7 +811,7 @@ export class StepExecution implements StepListener {
     if (this.phase === "probing") return kind === "loop" && !call.spec.isCleanup;
     if (this.isStopping && (kind === "run" || kind === "loop") && !this.isRefused(call))
       return false;
-    if (call.step === undefined && this.isPinUnreached) return false;
+    if (call.step === undefined && this.leavesPath(call)) return false;
     if (rounds === undefined) return true;
     // The round's last calls must begin before its steps are dropped.
     const prefix = roundPrefix(name, rounds - 1);
@@ -840,6 +840,27 @@ export class StepExecution implements StepListener {
     const next = active.findIndex((call) => call.isCompensation !== active[0]?.isCompensation);
     const held = new Set(next < 0 ? [] : active.slice(next));
     return due.filter((call) => !held.has(call));
+  }
+
+  /** Whether a new step must wait for a stored one. Work in the place of a cleanup would continue what that has undone. */
+  private leavesPath({ spec }: Call): boolean {
+    if (!spec.isCleanup && !this.isPinUnreached) this.log.pinned = this.log.nextCleanup();
+    return this.isPinUnreached;
+  }
+
+  /** Called when the handler has returned. Its result must not stand for work that was undone. */
+  checkPath(): void {
+    const skipped = this.isParallel || this.log.used.size === 0 ? null : this.log.nextCleanup();
+    if (skipped !== null) this.failForSkipping(skipped);
+  }
+
+  private failForSkipping(name: string): void {
+    const cause =
+      "An error outside a step has changed its path: move the code that can fail into step.run";
+    const advice = "If the code has changed and no work was undone, retry the task with force";
+    this.fail(
+      `the handler does not reach the step "${name}" of its last attempt. ${cause}. ${advice}`,
+    );
   }
 
   private get isPinUnreached(): boolean {
@@ -1051,16 +1072,10 @@ export class StepExecution implements StepListener {
     }
     if (this.waitsForCallBefore(Number.POSITIVE_INFINITY) || this.holdsFor(this.log.graceMs))
       return;
-    if (!isBlocked) {
-      this.suspend(waiting);
-      return;
-    }
-    const cause =
-      "An error outside a step has changed its path: move the code that can fail into step.run";
-    const advice = "If the code has changed, retry the task from a step";
-    this.fail(
-      `the handler does not reach the step "${this.log.pinned}" of its last attempt. ${cause}. ${advice}`,
-    );
+    if (!isBlocked) this.suspend(waiting);
+    // Another branch may be slower than before.
+    else if (!(this.isParallel && this.holdsFor(constants.clientStepExclusiveMs)))
+      this.failForSkipping(this.log.pinned as string);
   }
 
   /** A step between two attempts resumes the task even if nothing awaits it yet. */

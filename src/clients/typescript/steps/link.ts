@@ -22,6 +22,7 @@ export interface StoredStep {
   readonly provisional?: boolean;
   readonly cleanup?: boolean;
   readonly pinned?: boolean;
+  readonly waived?: boolean;
   readonly attempts?: number;
   readonly rounds?: number;
   readonly signalNumber?: number;

@@ -34,6 +34,8 @@ export class StepLog {
   private readonly steps = new Map<string, StoredStep>();
   /** The steps that an earlier execution called after work outside steps, from the last to begin. */
   private late: StoredStep[] = [];
+  /** The stored cleanup steps that the handler may not have called yet, and that no retry has waived. */
+  private cleanups: string[] = [];
   private lastOrder = 0;
   /** The cursor at the start of the lease. */
   private openedCursor = 0;
@@ -92,6 +94,7 @@ export class StepLog {
     this.restarts = response.restarts ? new Map(Object.entries(response.restarts)) : null;
     this.graceMs = response.graceMs ?? 0;
     this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
+    this.cleanups = steps.filter((step) => step.cleanup && !step.waived).map(({ name }) => name);
     // A hook does not wait for the calls of a handler that is not replayed.
     const isReplayed = !response.ending?.unwound;
     this.late = steps.filter(
@@ -111,6 +114,15 @@ export class StepLog {
       this.lastOrder = Math.max(this.lastOrder, step.order ?? 0);
       if (!isUntaken(step)) this.cursor = Math.max(this.cursor, step.order ?? 0);
     }
+  }
+
+  /** Returns the cleanup step that an earlier execution has begun at the point that this one has reached. */
+  nextCleanup(): string | null {
+    if (this.cleanups.length === 0 || this.ending !== null) return null;
+    this.cleanups = this.cleanups.filter((name) => !this.used.has(name));
+    const steps = [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
+    const next = steps[steps.findLastIndex(({ name }) => this.used.has(name)) + 1];
+    return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 
   /** Returns the first step that an earlier execution called late, and this one has not called yet. */

@@ -64,11 +64,16 @@ export const entryFlags = {
   precedesCleanup: 32,
   /** The child has acted on its failure, or a finished round of the loop has run a cleanup step. */
   hasCompensated: 64,
+  /** A retry has continued the work in spite of this cleanup step, so the handler may skip it. */
+  isWaived: 128,
 } as const;
 
 /** The flags that a retry leaves to the steps that it does not reopen. */
 export const lastingFlags =
-  entryFlags.isCleanup | entryFlags.precedesCleanup | entryFlags.hasCompensated;
+  entryFlags.isCleanup |
+  entryFlags.precedesCleanup |
+  entryFlags.hasCompensated |
+  entryFlags.isWaived;
 
 /** Why a step has canceled its child. */
 export const cancelReasons = { none: 0, handler: 1, timeout: 2, parent: 3 } as const;

@@ -32,6 +32,7 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
   if (flags & entryFlags.isProvisional) json += ',"provisional":true';
   if (flags & entryFlags.isCleanup) json += ',"cleanup":true';
   if (flags & entryFlags.isPinned) json += ',"pinned":true';
+  if (flags & entryFlags.isWaived) json += ',"waived":true';
   json += fieldsOfKind(step);
   if (value === null) return `${json}${step.valueBytes > 0 ? omitted : ""}}`;
   const hasResult = state === "completed" || (kind === entryKind.loop && state !== "canceled");

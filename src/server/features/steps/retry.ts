@@ -210,13 +210,15 @@ function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): Qu
 }
 
 /** Changes the steps of a task that leaves its ending behind. `change` returns false to drop one. */
-function restart(steps: TaskSteps, change: (step: StepEntry) => boolean): void {
+function restart(steps: TaskSteps, isForced: boolean, change: (step: StepEntry) => boolean): void {
+  const waives = isForced || (steps.flags & endingFlags) !== 0;
   steps.flags = withoutEnding(steps.flags) & ~unretriableFlags;
   steps.nextGeneration();
   steps.update(anyEntry, (entry) => {
     if (!isStep(entry)) return entry.kind !== entryKind.ending;
     const isKept = change(entry);
     entry.flags &= lastingFlags;
+    if (waives && isCleanup(entry)) entry.flags |= entryFlags.isWaived;
     return isKept;
   });
   if (steps.flags & stepFlags.hasChildren)
@@ -226,7 +228,7 @@ function restart(steps: TaskSteps, change: (step: StepEntry) => boolean): void {
 function reopenAll(state: State, { block, offset }: TaskPlace): null {
   notifyParents(state, { block, offset }, "retried");
   const steps = new TaskSteps(state, block, offset);
-  restart(steps, (step) => {
+  restart(steps, true, (step) => {
     const hasFailed = step.state === entryState.failed || step.state === entryState.canceled;
     const isRetrying = step.kind === entryKind.run && step.state === entryState.waiting;
     return hasFailed || isRetrying ? steps.reopen(step) : true;
@@ -282,7 +284,7 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   }
   const steps = new TaskSteps(state, block, offset);
   const returned: [StepEntry, Buffer][] = [];
-  restart(steps, (step) => {
+  restart(steps, options.isForced, (step) => {
     if (step.sequence < first.sequence) {
       const hasFailed = step.state === entryState.failed;
       if (step.state === entryState.canceled || (hasFailed && options.isForced))

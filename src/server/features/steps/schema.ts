@@ -201,6 +201,7 @@ export const stepSchema = namedObject(
     ),
     cleanup: Optional(boolean("True if the step runs even while its task is ending")),
     pinned: Optional(boolean("True if the next attempt of the handler must reach this step")),
+    waived: Optional(boolean("True if a retry has allowed the handler to skip this cleanup step")),
     attempts: Optional(count("The attempts of a run step so far")),
     rounds: Optional(count("The finished rounds of a loop")),
     signal: Optional(string("Name of the signal that the step waits for")),

@@ -291,8 +291,12 @@ export class TaskSteps extends StepDirectory {
       // If the retry continues a cleanup, the other steps stay refused.
       const isOpen =
         (flags & entryFlags.isProvisional) !== 0 && !(isCleaningUp && this.refuses(flags));
-      if (kind === entryKind.run) return !isOpen && entry.state !== entryState.waiting;
-      return !isOpen || this.reopen(entry);
+      if (kind !== entryKind.run) return !isOpen || this.reopen(entry);
+      if (!isOpen && entry.state !== entryState.waiting) return true;
+      if (isCleaningUp || (flags & entryFlags.isCleanup) === 0) return false;
+      // It may have taken effect, so it stays in the way of a replay that would continue the work.
+      this.reopen(Object.assign(entry, { count: 0, dueMs: 0 }));
+      return true;
     });
   }
 }

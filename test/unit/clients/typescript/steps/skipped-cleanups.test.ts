@@ -1,0 +1,79 @@
+/** A replay that lacks the error which has led to a compensation must not continue the work. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { FailTask, type HandlerContext } from "../../../../../src/clients/typescript/index.ts";
+import { itemError, type Setup, startTask } from "./harness.ts";
+
+const interruptions = [
+  "failed refund",
+  "lost refund",
+  "lost report",
+  "wait",
+  "backoff",
+  "retry",
+] as const;
+
+for (const interruption of interruptions) {
+  for (const ships of [true, false]) {
+    test(`a refunded order does not ${ships ? "ship" : "complete"} after a ${interruption}, unless it is forced`, async (t) => {
+      const effects = new Set<string>();
+      const handler = async ({ step }: HandlerContext) => {
+        const run = (name: string) => step.run(name, () => void effects.add(name));
+        const isFirst = effects.size === 0;
+        await run("charge");
+        try {
+          if (isFirst) throw new Error("the address lookup has failed");
+          if (ships) await run("ship");
+        } catch (error) {
+          await step.cleanup.run("refund", () => {
+            effects.add("refund");
+            if (isFirst && interruption === "failed refund") throw new FailTask("no response");
+          });
+          if (interruption === "wait") await step.sleep("pause", "1s");
+          if (interruption === "backoff") await step.run("mail", () => Promise.reject(error));
+          if (interruption === "retry")
+            await step.run("mail", () => Promise.reject(new FailTask("down")));
+          throw error;
+        }
+      };
+      let isLosing = interruption.startsWith("lost");
+      const intercept: Setup["intercept"] = async (items, forward) => {
+        const lostOp = interruption === "lost refund" ? "save" : "finish";
+        if (!isLosing || !effects.has("refund") || items[0]?.op !== lostOp) return forward();
+        isLosing = false;
+        return itemError(items, "lease_lost");
+      };
+      const { handle, advance, client } = await startTask(t, handler, { intercept });
+      await advance("1h");
+      await client.tasks.retry(handle.id);
+      await advance("1h");
+      await assert.rejects(handle.result(), /does not reach the step "refund"/u);
+      assert.deepEqual([...effects], ["charge", "refund"]);
+      await client.tasks.retry(handle.id, { force: true });
+      await handle.result();
+      assert.equal(effects.has("ship"), ships);
+    });
+  }
+}
+
+const edits = {
+  "adds steps around it": ["first", "lock", "work", "unlock", "second", "wait", "last"],
+  "removes it": ["lock", "work", "wait", "last"],
+  "renames it": ["lock", "work", "unlock again", "second", "wait", "last"],
+};
+
+for (const [edit, edited] of Object.entries(edits)) {
+  test(`a task that has passed a cleanup step continues with code that ${edit}`, async (t) => {
+    let names = ["lock", "work", "unlock", "wait", "last"];
+    const { handle, advance } = await startTask(t, async ({ step }) => {
+      for (const name of names) {
+        if (name === "wait") await step.sleep(name, "1h");
+        else await (name.startsWith("unlock") ? step.cleanup : step).run(name, () => name);
+      }
+    });
+    await advance("1m");
+    names = edited;
+    await advance("1h");
+    assert.equal((await handle.get()).state, "completed");
+  });
+}
