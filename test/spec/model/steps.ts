@@ -116,9 +116,9 @@ function finishCleanup(model: Model, task: Task, named?: TaskStep): Expected {
   return { id: task.id };
 }
 
-function restart(model: Model, task: Task, waives: boolean): Expected {
+function restart(model: Model, task: Task, force = false): Expected {
   const own = stepsOf(task);
-  for (const step of own.steps) if (waives && step.cleanup) step.waived = true;
+  for (const step of own.steps) if (force && step.cleanup) step.waived = true;
   own.forgetHandler();
   own.unpin();
   own.isUnwound = false;
@@ -207,7 +207,6 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
   const isUndone = body.compensated === true && mayBeUndone(task, later);
   if (!repeat && needsRepeat(task, later, isUndone)) return { code: "precondition_failed" };
-  const waives = force || task.ending !== null;
   const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
@@ -220,7 +219,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   const returned = discardSignals ? [] : dropped.flatMap(({ taken }) => taken ?? []);
   own.unread = [...returned.map((one) => ({ ...one, signalId: undefined })), ...own.unread];
   own.unread.sort((a, b) => a.receivedAt - b.receivedAt);
-  return restart(model, task, waives);
+  return restart(model, task, force);
 }
 
 /** A `waiting` task shows when its first sleep or timeout ends, and a `delayed` one when it resumes. */

@@ -118,7 +118,7 @@ def _is_undisturbed(execution: StepExecution) -> bool:
     """Whether a handler that has returned has done all its work, although its task was canceled."""
     # A handler without steps may have returned early, because it was aborted.
     may_have_stopped = not execution.log.used and execution.state.signal.was_noticed
-    is_final = "final" in (execution.log.ending or {})
+    is_final = "final" in (execution.log.ending or {}) or execution.has_skipped_cleanup
     return not (execution.was_refused or may_have_stopped or is_final)
 
 

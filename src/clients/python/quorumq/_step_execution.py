@@ -147,6 +147,8 @@ class StepExecution:
     ) -> None:
         self.link, self.state, self.branches, self.loop = link, state, branches, loop
         self.log = StepLog()
+        self.has_skipped_cleanup = False
+        """Whether the handler has returned in the place of a cleanup step."""
         self.violation: FailTask | None = None
         """The error with which the task fails, whatever its handler does."""
         self.has_seen_ending = False
@@ -386,7 +388,9 @@ class StepExecution:
         # A result must not stand for work that was undone.
         skipped = self.log.next_cleanup() if self.log.used and not has_raised else None
         if skipped is not None and not await self.has_branches():
-            self._fail_for_skipping(skipped)
+            self.has_skipped_cleanup = True
+            if self.log.ending is None:
+                self._fail_for_skipping(skipped)
 
     async def has_branches(self) -> bool:
         """Whether a handler that has raised may have left other branches behind."""
@@ -487,6 +491,7 @@ class StepExecution:
         for call in list(self._calls):
             self._reject(call, asyncio.CancelledError("the handler has ended"))
         self.violation, self.has_seen_ending, self._phase = None, True, "open"
+        self.log.pinned = None
         self.state.renew_signal()
         self._limit_time()
 
@@ -714,7 +719,9 @@ class StepExecution:
         """Whether nothing but the server's confirmation keeps a due call from beginning."""
         if self._phase in ("probing", "ended") or (call.kind == "run" and not call.is_awaited):
             return False
-        if self.link.is_stopping and call.kind in ("run", "loop") and not self._is_refused(call):
+        # A replay may not reach a cleanup step that was stored, but has not run.
+        is_stopped = self.link.is_stopping and not (call.is_cleanup and call.is_announced)
+        if is_stopped and call.kind in ("run", "loop") and not self._is_refused(call):
             return False
         if call.step is None and self._leaves_path(call):
             return False
@@ -730,9 +737,10 @@ class StepExecution:
 
         Work in the place of a cleanup would continue what that has undone.
         """
-        if not call.is_cleanup and not self.log.is_pin_unreached:
+        may_work = self.log.ending is None or (call.kind == "run" and not self._is_refused(call))
+        if may_work and not call.is_cleanup and not self.log.is_pin_unreached:
             self.log.pinned = self.log.next_cleanup()
-        return self.log.is_pin_unreached and self.log.ending is None
+        return self.log.is_pin_unreached and self.violation is None
 
     def _fail_for_skipping(self, name: str | None) -> None:
         self.fail(
@@ -749,7 +757,7 @@ class StepExecution:
         begin beside it. One function may need the other, so a long attempt stops counting, which
         the poll for a cancel notices.
         """
-        if not due or (self.log.is_pin_unreached and self.log.ending is None):
+        if not due or (self.log.is_pin_unreached and self.violation is None):
             return due
         since = time.monotonic() - _EXCLUSIVE_SECONDS
 
@@ -768,10 +776,10 @@ class StepExecution:
 
     def _needs_confirmation(self, call: Call) -> bool:
         """A retry of the task must not reopen a failure on which this step may be acting."""
-        if self._is_overtaken(call) or (call.step is not None and call.step["state"] == "retrying"):
-            return False
-        begins_cleanup = self.log.ending is not None and call.is_cleanup
-        return bool(self._unconfirmed) or (begins_cleanup and not self._is_ending_confirmed)
+        if self.log.ending is not None and call.is_cleanup and not self._is_ending_confirmed:
+            return True
+        is_repeated = call.step is not None and call.step["state"] == "retrying"
+        return bool(self._unconfirmed) and not (self._is_overtaken(call) or is_repeated)
 
     async def confirm_children(self) -> None:
         """A result is an action on the failures of children that the handler has caught."""
@@ -810,8 +818,10 @@ class StepExecution:
             if call.item is not None or self._is_refused(call):
                 self._store(call, call.item or _refusal_of(call))
             elif self._needs_announcement(call):
+                call.is_announced = True
                 self._store(call, _ANNOUNCEMENT)
             else:
+                call.is_announced = False
                 attempt = StepAttempt(call, self.state, call.time_limit or self.link.time_limit)
                 self._attempts[call] = attempt
                 if self._is_overtaken(call):
@@ -980,8 +990,6 @@ class StepExecution:
         seconds = max(self.log.grace_seconds, 0 if self._are_idle() else _EXCLUSIVE_SECONDS)
         if not (self._waits_for_call_before(math.inf) or self._holds_for(seconds)):
             self._fail_for_skipping(self.log.pinned)
-            # The cleanup steps of this attempt are not held back.
-            self.log.pinned = None
 
     async def _suspend(self, calls: list[Call]) -> None:
         is_idle = self._are_idle()

@@ -61,6 +61,8 @@ class Call:
     is_busy: bool = False
     """Whether its function or its request is in progress."""
     busy_since: float = 0
+    is_announced: bool = False
+    """Whether this execution has stored it for an attempt that has not begun."""
     is_compensation: bool = False
     """Whether it is a cleanup step that follows a failure."""
     has_turn: bool = False
@@ -156,6 +158,8 @@ class StepLog:
             is_replayed = not response.get("ending", {}).get("unwound")
             self._earlier = [o for o in steps if "leadMs" in o and (is_replayed or "cleanup" in o)]
             self._earlier.sort(key=lambda one: -one["sequence"])
+        if self.ending is None and "ending" in response:
+            self.pinned = None
         self.ending = response.get("ending", self.ending)
         self._last_order = max(self._last_order, self.interrupted_before)
         for step in steps:
@@ -197,11 +201,14 @@ class StepLog:
     def next_cleanup(self) -> str | None:
         """Returns the cleanup step that an earlier execution has begun at this point."""
         self._cleanups = self._cleanups - self.used
-        if not self._cleanups or self.ending is not None:
+        if not self._cleanups:
             return None
         following = None
         for step in sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf)):
-            following = None if step["name"] in self.used else following or step["name"]
+            if step["name"] in self.used:
+                following = None
+            elif following is None and "waived" not in step:
+                following = step["name"]
         return following if following in self._cleanups else None
 
     def first_uncalled(self) -> Json | None:

@@ -95,7 +95,8 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
     if (!outcome.hasThrown && execution.owesCalls) return drain(execution, outcome);
   }
   execution.phase = "closed";
-  if (!outcome.hasThrown) execution.checkPath();
+  const skipped = outcome.hasThrown || execution.log.ending ? null : execution.skippedCleanup;
+  if (skipped !== null) execution.failForSkipping(skipped);
   const { violation } = execution;
   return violation === null ? outcome : { hasThrown: true, value: violation };
 }
@@ -150,7 +151,9 @@ async function reported(execution: StepExecution, outcome: HandlerOutcome) {
 }
 
 /** Whether the handler has done all its work although its task was canceled, and so completes it. */
-function isUndisturbed({ log, link, wasRefused }: StepExecution, outcome: HandlerOutcome): boolean {
+function isUndisturbed(execution: StepExecution, outcome: HandlerOutcome): boolean {
+  const { log, link, wasRefused, skippedCleanup } = execution;
+  if (skippedCleanup !== null) return false;
   if (outcome.hasThrown || outcome.value === skippedHandler || wasRefused) return false;
   // A handler without steps may have returned early, because its signal was aborted.
   return log.used.size > 0 || !link.usesSignal;

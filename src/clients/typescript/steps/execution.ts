@@ -430,6 +430,7 @@ export class StepExecution implements StepListener {
   /** Lets a cleanup hook use the execution. The handler's remaining calls never settle. */
   reopen(): void {
     this.forget((call) => !call.isBusy);
+    this.log.pinned = null;
     this.phase = "open";
     this.limitTime();
   }
@@ -843,18 +844,19 @@ export class StepExecution implements StepListener {
   }
 
   /** Whether a new step must wait for a stored one. Work in the place of a cleanup would continue what that has undone. */
-  private leavesPath({ spec }: Call): boolean {
-    if (!spec.isCleanup && !this.isPinUnreached) this.log.pinned = this.log.nextCleanup();
+  private leavesPath(call: Call): boolean {
+    const { isCleanup, kind } = call.spec;
+    const mayWork = this.log.ending === null || (kind === "run" && !this.isRefused(call));
+    if (mayWork && !isCleanup && !this.isPinUnreached) this.log.pinned = this.log.nextCleanup();
     return this.isPinUnreached;
   }
 
-  /** Called when the handler has returned. Its result must not stand for work that was undone. */
-  checkPath(): void {
-    const skipped = this.isParallel || this.log.used.size === 0 ? null : this.log.nextCleanup();
-    if (skipped !== null) this.failForSkipping(skipped);
+  /** The cleanup step in whose place the handler has returned, or null. Its result would stand for undone work. */
+  get skippedCleanup(): string | null {
+    return this.calls.size > 0 || this.log.used.size === 0 ? null : this.log.nextCleanup();
   }
 
-  private failForSkipping(name: string): void {
+  failForSkipping(name: string): void {
     const cause =
       "An error outside a step has changed its path: move the code that can fail into step.run";
     const advice = "If the code has changed and no work was undone, retry the task with force";
@@ -864,18 +866,17 @@ export class StepExecution implements StepListener {
   }
 
   private get isPinUnreached(): boolean {
-    const { pinned, used, ending } = this.log;
-    return pinned !== null && !used.has(pinned) && ending === null;
+    const { pinned, used } = this.log;
+    return pinned !== null && !used.has(pinned) && this.violation === null;
   }
 
   /** A retry of the task must not reopen a failure on which this step may be acting. */
   private needsConfirmation(call: Call): boolean {
     const { isCleanup, kind } = call.spec;
     if (this.log.ending !== null && !isCleanup && kind !== "loop") return false;
-    if (call.step?.state === "retrying") return false;
     if (this.phase === "probing") return false;
-    const beginsCleanup = this.log.ending !== null && isCleanup;
-    return this.unconfirmed.length > 0 || (beginsCleanup && !this.isEndingConfirmed);
+    if (this.log.ending !== null && isCleanup && !this.isEndingConfirmed) return true;
+    return this.unconfirmed.length > 0 && call.step?.state !== "retrying";
   }
 
   /** Whether the handler has received a child's failure that a retry of the child could still take back. */
@@ -1055,7 +1056,7 @@ export class StepExecution implements StepListener {
     const leftMs = this.deliveredRealMs + ms - realClock.monotonicMs();
     this.holdTimer?.cancel();
     this.holdTimer = leftMs > 0 ? realTimers.after(Math.min(leftMs, 60_000), this.changed) : null;
-    if (leftMs > 0 && this.refusesWork) this.limitTime(leftMs);
+    if (leftMs > 0 && (this.refusesWork || this.isPinUnreached)) this.limitTime(leftMs);
     return leftMs > 0;
   }
 

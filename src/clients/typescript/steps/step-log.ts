@@ -93,7 +93,7 @@ export class StepLog {
     this.generation = response.generation ?? "";
     this.restarts = response.restarts ? new Map(Object.entries(response.restarts)) : null;
     this.graceMs = response.graceMs ?? 0;
-    this.pinned = steps.find(({ pinned }) => pinned)?.name ?? null;
+    this.pinned = steps.find(({ pinned }) => pinned && !response.ending)?.name ?? null;
     this.cleanups = steps.filter((step) => step.cleanup && !step.waived).map(({ name }) => name);
     // A hook does not wait for the calls of a handler that is not replayed.
     const isReplayed = !response.ending?.unwound;
@@ -107,6 +107,7 @@ export class StepLog {
 
   /** Takes the response to a `load` from the cursor. */
   add({ steps = [], ending }: StepResponse): void {
+    if (ending && this.ending === null) this.pinned = null;
     this.ending = ending ?? this.ending;
     this.lastOrder = Math.max(this.lastOrder, ending?.interruptedBefore ?? 0);
     for (const step of steps) {
@@ -118,10 +119,11 @@ export class StepLog {
 
   /** Returns the cleanup step that an earlier execution has begun at the point that this one has reached. */
   nextCleanup(): string | null {
-    if (this.cleanups.length === 0 || this.ending !== null) return null;
+    if (this.cleanups.length === 0) return null;
     this.cleanups = this.cleanups.filter((name) => !this.used.has(name));
     const steps = [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
-    const next = steps[steps.findLastIndex(({ name }) => this.used.has(name)) + 1];
+    const reached = steps.findLastIndex(({ name }) => this.used.has(name));
+    const next = steps.slice(reached + 1).find(({ waived }) => !waived);
     return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 

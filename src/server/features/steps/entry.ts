@@ -64,7 +64,7 @@ export const entryFlags = {
   precedesCleanup: 32,
   /** The child has acted on its failure, or a finished round of the loop has run a cleanup step. */
   hasCompensated: 64,
-  /** A retry has continued the work in spite of this cleanup step, so the handler may skip it. */
+  /** A forced retry has continued the work in spite of this cleanup step, so the handler may skip it. */
   isWaived: 128,
 } as const;
 

@@ -211,14 +211,13 @@ function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): Qu
 
 /** Changes the steps of a task that leaves its ending behind. `change` returns false to drop one. */
 function restart(steps: TaskSteps, isForced: boolean, change: (step: StepEntry) => boolean): void {
-  const waives = isForced || (steps.flags & endingFlags) !== 0;
   steps.flags = withoutEnding(steps.flags) & ~unretriableFlags;
   steps.nextGeneration();
   steps.update(anyEntry, (entry) => {
     if (!isStep(entry)) return entry.kind !== entryKind.ending;
     const isKept = change(entry);
     entry.flags &= lastingFlags;
-    if (waives && isCleanup(entry)) entry.flags |= entryFlags.isWaived;
+    if (isForced && isCleanup(entry)) entry.flags |= entryFlags.isWaived;
     return isKept;
   });
   if (steps.flags & stepFlags.hasChildren)

@@ -56,6 +56,67 @@ for (const interruption of interruptions) {
   }
 }
 
+/** An order that is refunded while `isDown`, and then waits. */
+function refundedOrder(ships: boolean) {
+  const order = {
+    effects: new Set<string>(),
+    isDown: true,
+    canRefund: true,
+    handler: async ({ step }: HandlerContext) => {
+      const names = ships ? ["charge"] : ["charge", "reserve"];
+      await Promise.all(names.map((name) => step.run(name, () => 1)));
+      try {
+        if (order.isDown) throw new Error("the address lookup has failed");
+        if (ships) await step.run("ship", () => void order.effects.add("ship"));
+      } catch (error) {
+        await step.cleanup.run("alert", () => 1);
+        await step.cleanup.run("refund", () => {
+          if (!order.canRefund) throw new FailTask("down");
+          order.effects.add("refund");
+          order.isDown = false;
+        });
+        await step.sleep("pause", "1h");
+        throw error;
+      }
+    },
+  };
+  return order;
+}
+
+test("neither a cancel nor a retry from a later step completes a refunded order", async (t) => {
+  const { handle, advance, client } = await startTask(t, refundedOrder(false).handler);
+  await advance("1m");
+  await handle.cancel();
+  await advance("1m");
+  assert.equal((await handle.get()).state, "canceled");
+  await client.tasks.retry(handle.id, { fromStep: "pause" });
+  await assert.rejects(handle.result(), /does not reach the step "alert"/u);
+});
+
+test("a cancel after an interrupted refund finishes that, and rules out a retry", async (t) => {
+  const { handler, effects } = refundedOrder(true);
+  let losses = 0;
+  const intercept: Setup["intercept"] = async (items, forward) => {
+    if (!effects.has("refund") || items[0]?.op !== "save" || losses++ > 0) return forward();
+    await handle.cancel();
+    return itemError(items, "lease_lost");
+  };
+  const { handle, advance, client } = await startTask(t, handler, { intercept });
+  await advance("1h");
+  assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "refund"]);
+  await assert.rejects(client.tasks.retry(handle.id), /already acted/u);
+});
+
+test("a forced retry waives only the cleanup steps before it", async (t) => {
+  const order = Object.assign(refundedOrder(false), { canRefund: false });
+  const { handle, advance, client } = await startTask(t, order.handler);
+  await advance("1m");
+  order.canRefund = true;
+  await client.tasks.retry(handle.id, { force: true });
+  await advance("2h");
+  await assert.rejects(handle.result(), /does not reach the step "refund"/u);
+});
+
 const edits = {
   "adds steps around it": ["first", "lock", "work", "unlock", "second", "wait", "last"],
   "removes it": ["lock", "work", "wait", "last"],
