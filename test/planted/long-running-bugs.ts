@@ -30,8 +30,8 @@ export const longRunningBugs: readonly Planted[] = [
     id: "ST4",
     what: "a retry keeps the failed steps",
     file: "src/server/features/steps/state.ts",
-    find: "return !isOpen && entry.state !== entryState.waiting;",
-    put: "return entry.state !== entryState.waiting;",
+    find: "if (!isOpen && entry.state !== entryState.waiting)",
+    put: "if (entry.state !== entryState.waiting)",
   },
   {
     world: "spec",

@@ -15,8 +15,8 @@ const bugs: readonly Planted[] = [
     id: "PG2",
     what: "the retry of a parent creates a new child",
     file: "src/server/features/steps/state.ts",
-    find: "      return !isOpen || this.reopen(entry);\n",
-    put: "      return !isOpen || (this.reopen(entry) && kind !== entryKind.child);\n",
+    find: "return !isOpen || this.reopen(entry);\n",
+    put: "return !isOpen || (this.reopen(entry) && kind !== entryKind.child);\n",
   },
   {
     id: "PG3",

@@ -206,6 +206,41 @@ class StepTest(StepCase):
             handle.result(DEADLINE)
         self.assertEqual(trails["ship"], ["charge", "refund", "ship"])
 
+    def test_a_new_step_neither_causes_a_refund_nor_hides_a_missing_one(self):
+        added, refunds = set(), []
+
+        def handler(payload, context):
+            step = context.step
+            step.run("open", lambda: None)
+            try:
+                if "early" in added:
+                    step.run("check", lambda: None)
+            finally:
+                if "early" in added:
+                    step.cleanup.run("close", lambda: None)
+            step.run("charge", lambda: None)
+            try:
+                if "locked" in added:
+                    step.run("check", lambda: None)
+                step.cleanup.run("unlock", lambda: None)
+                step.wait_for("approved")
+            except Exception:
+                step.cleanup.run("refund", lambda: refunds.append(payload))
+                raise
+
+        self.work(handler)
+        cases = [("early", "step 'charge'", "canceled"), ("locked", "step 'unlock'", "completed")]
+        for place, message, state in cases:
+            handle = self.enqueue(place)
+            self.suspended(handle)
+            added.add(place)
+            handle.cancel() if state == "canceled" else handle.signal("approved")
+            self.assertIn(message, str(self.failure_of(handle)))
+            added.clear()
+            self.client.tasks.retry(handle.id)
+            until(lambda handle=handle, state=state: handle.get().state == state)
+        self.assertEqual(refunds, ["early"])
+
     @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
     def test_the_time_limit_of_a_step_fails_its_attempt_even_if_it_hangs(self):
         release = threading.Event()

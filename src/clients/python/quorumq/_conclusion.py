@@ -59,6 +59,7 @@ async def conclude(
             await calls.on_loop(execution.confirm_ending)
         if not is_over or (log.ending or {})["state"] == "canceled":
             return await _report(calls, failed)
+    failed = failed or await _check_unwinding(calls)
     execution.is_cleanup_over = True
     hook = hook_of(_error_of_ending(execution, log.ending or {}))
     if hook is None:
@@ -72,6 +73,19 @@ async def conclude(
         outcome = error
     outcome = await _drain(calls, outcome)
     return await _report(calls, outcome) if isinstance(outcome, BaseException) else _CLEANED_UP
+
+
+async def _check_unwinding(calls: StepCalls) -> FailTask | None:
+    """A new step that is refused can end the handler before the steps that it would undo."""
+    name = calls.execution.log.unreached_work() if calls.execution.was_refused else None
+    if name is None:
+        return None
+    # A retry then runs only the cleanup.
+    await calls.on_loop(calls.execution.confirm_ending)
+    return FailTask(
+        f"the cleanup has not reached the completed step {name!r}, which may not be undone. "
+        "If the code has changed, retry the task with the earlier code to finish the cleanup"
+    )
 
 
 async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:

@@ -742,8 +742,8 @@ class StepExecution:
             self.log.pinned = self.log.next_cleanup()
         return self.log.is_pin_unreached and self.violation is None
 
-    def _fail_for_skipping(self, name: str | None) -> None:
-        self.fail(
+    def _fail_for_skipping(self, name: str) -> FailTask:
+        return self.fail(
             f"the handler does not reach the step {name!r} of its last attempt. "
             "An error outside a step has changed its path: move the code that can fail into "
             "step.run. If the code has changed and no work was undone, retry the task with force"
@@ -875,7 +875,7 @@ class StepExecution:
     def _on_stored(self, call: Call, step: Json) -> None:
         if call.rounds is not None:
             self._end_round(call.name, call.rounds)
-        self.log.merge(step)
+        self.log.merge({**step, "cleanup": True} if call.is_cleanup else step)
         self._learn(call)
         call.is_new = True
         if step["state"] == "retrying" and call.failure is not None:
@@ -989,7 +989,20 @@ class StepExecution:
         # Another branch may be slower than before.
         seconds = max(self.log.grace_seconds, 0 if self._are_idle() else _EXCLUSIVE_SECONDS)
         if not (self._waits_for_call_before(math.inf) or self._holds_for(seconds)):
-            self._fail_for_skipping(self.log.pinned)
+            await self._refuse_path(self.log.pinned or "")
+
+    async def _refuse_path(self, pinned: str) -> None:
+        """The handler gets the error so that it can finish a compensation.
+
+        If the task has gone on after its cleanup, the code may only have changed, and an `except`
+        must not undo work that a retry can continue.
+        """
+        log = self.log
+        if log.ending is None and log.steps.get(pinned, {}).get("cleanup") and log.is_behind_work:
+            await self._send("finish", {"outcome": "threw"})
+            self._leave(failure(self._fail_for_skipping(pinned)))
+        else:
+            self._fail_for_skipping(pinned)
 
     async def _suspend(self, calls: list[Call]) -> None:
         is_idle = self._are_idle()

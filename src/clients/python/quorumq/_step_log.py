@@ -198,13 +198,30 @@ class StepLog:
     def is_pin_unreached(self) -> bool:
         return self.pinned is not None and self.pinned not in self.used
 
+    def _in_sequence(self) -> list[Json]:
+        return sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf))
+
+    def unreached_work(self) -> str | None:
+        """Returns the last step that has completed work, unless the handler has called it."""
+        for step in reversed(self._in_sequence()):
+            has_worked = step["kind"] in ("run", "child") and step["state"] == "completed"
+            if not step.get("cleanup") and (has_worked or step["kind"] == "loop"):
+                return None if step["name"] in self.used else str(step["name"])
+        return None
+
+    @property
+    def is_behind_work(self) -> bool:
+        """Whether the last stored step is not part of a cleanup, and has not been called."""
+        last = self._in_sequence()[-1]
+        return not last.get("cleanup") and last["name"] not in self.used
+
     def next_cleanup(self) -> str | None:
         """Returns the cleanup step that an earlier execution has begun at this point."""
         self._cleanups = self._cleanups - self.used
         if not self._cleanups:
             return None
         following = None
-        for step in sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf)):
+        for step in self._in_sequence():
             if step["name"] in self.used:
                 following = None
             elif following is None and "waived" not in step:

@@ -45,7 +45,7 @@ export async function conclude(
     const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
     if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);
     const [lost] = execution.branchFailures;
-    const failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
+    let failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
     if (failure && execution.owesCleanup) {
       // The hook waits for the retry of an owed step after a cancel, or if that could complete the task.
@@ -53,6 +53,7 @@ export async function conclude(
       if (isOver) await execution.confirm();
       if (!isOver || ending.state === "canceled") return await reported(execution, failure);
     }
+    failure ??= await checkUnwinding(execution);
     execution.isCleanupOver = true;
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
@@ -143,6 +144,18 @@ function failureOf({ name, error = "" }: StoredStep): HandlerOutcome {
     hasThrown: true,
     value: markStepError(thrown, { name, isCleanup: true, isOutOfAttempts: false }),
   };
+}
+
+/** A new step that is refused can end the handler before the steps that it would undo. */
+async function checkUnwinding(execution: StepExecution): Promise<HandlerOutcome | undefined> {
+  const name = execution.wasRefused ? execution.log.unreachedWork() : null;
+  if (name === null) return undefined;
+  // A retry then runs only the cleanup.
+  await execution.confirm();
+  const cause = `the cleanup has not reached the completed step "${name}", which may not be undone`;
+  const advice =
+    "If the code has changed, retry the task with the earlier code to finish the cleanup";
+  return { hasThrown: true, value: new FailTask(`${cause}. ${advice}`) };
 }
 
 async function reported(execution: StepExecution, outcome: HandlerOutcome) {

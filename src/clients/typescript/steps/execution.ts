@@ -731,7 +731,7 @@ export class StepExecution implements StepListener {
         : await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;
       if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
-      this.log.merge(step as StoredStep);
+      this.log.merge((spec.isCleanup ? { ...step, cleanup: true } : step) as StoredStep);
       this.learn(call);
       call.isNew = true;
       if (step?.state === "retrying") this.failed = { call, error: request.error };
@@ -856,11 +856,11 @@ export class StepExecution implements StepListener {
     return this.calls.size > 0 || this.log.used.size === 0 ? null : this.log.nextCleanup();
   }
 
-  failForSkipping(name: string): void {
+  failForSkipping(name: string): FailTask {
     const cause =
       "An error outside a step has changed its path: move the code that can fail into step.run";
     const advice = "If the code has changed and no work was undone, retry the task with force";
-    this.fail(
+    return this.fail(
       `the handler does not reach the step "${name}" of its last attempt. ${cause}. ${advice}`,
     );
   }
@@ -1076,7 +1076,21 @@ export class StepExecution implements StepListener {
     if (!isBlocked) this.suspend(waiting);
     // Another branch may be slower than before.
     else if (!(this.isParallel && this.holdsFor(constants.clientStepExclusiveMs)))
-      this.failForSkipping(this.log.pinned as string);
+      await this.refusePath(this.log.pinned as string);
+  }
+
+  /**
+   * The handler gets the error so that it can finish a compensation. If the task has gone on after its cleanup,
+   * the code may only have changed, and a `catch` must not undo work that a retry can continue.
+   */
+  private async refusePath(pinned: string): Promise<void> {
+    const { log } = this;
+    const isHidden = log.ending === null && log.get(pinned)?.cleanup && log.isBehindWork;
+    if (isHidden) await this.link.send("finish", fieldsOf({ outcome: "threw" }));
+    const error = this.failForSkipping(pinned);
+    if (!isHidden) return;
+    this.leave({ kind: "error", error });
+    this.dispose();
   }
 
   /** A step between two attempts resumes the task even if nothing awaits it yet. */

@@ -117,11 +117,31 @@ export class StepLog {
     }
   }
 
+  private inSequence(): StoredStep[] {
+    return [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
+  }
+
+  /** Returns the last step that has completed work, unless the handler has called it. */
+  unreachedWork(): string | null {
+    const last = this.inSequence().findLast(
+      ({ kind, state, cleanup }) =>
+        !cleanup &&
+        (kind === "loop" || (state === "completed" && (kind === "run" || kind === "child"))),
+    );
+    return last && !this.used.has(last.name) ? last.name : null;
+  }
+
+  /** Whether the last stored step is not part of a cleanup, and the handler has not called it. */
+  get isBehindWork(): boolean {
+    const last = this.inSequence().at(-1);
+    return last !== undefined && !last.cleanup && !this.used.has(last.name);
+  }
+
   /** Returns the cleanup step that an earlier execution has begun at the point that this one has reached. */
   nextCleanup(): string | null {
     if (this.cleanups.length === 0) return null;
     this.cleanups = this.cleanups.filter((name) => !this.used.has(name));
-    const steps = [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
+    const steps = this.inSequence();
     const reached = steps.findLastIndex(({ name }) => this.used.has(name));
     const next = steps.slice(reached + 1).find(({ waived }) => !waived);
     return next && this.cleanups.includes(next.name) ? next.name : null;

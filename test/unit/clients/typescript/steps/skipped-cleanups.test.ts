@@ -138,3 +138,65 @@ for (const [edit, edited] of Object.entries(edits)) {
     assert.equal((await handle.get()).state, "completed");
   });
 }
+
+/** A saga with a list of compensations, to which a deploy adds a step. */
+function editedSaga() {
+  const saga = {
+    effects: [] as string[],
+    added: "",
+    down: [] as string[],
+    handler: async ({ step }: HandlerContext) => {
+      const run = (name: string, calls: Pick<typeof step, "run"> = step) =>
+        calls.run(name, () => {
+          if (saga.down.includes(name)) throw new FailTask("down");
+          saga.effects.push(name);
+        });
+      const undo: string[] = [];
+      try {
+        await run("open");
+        undo.unshift("close");
+        if (saga.added === "early") await run("check");
+        await run("charge");
+        undo.unshift("refund");
+        if (saga.added === "locked") await run("check");
+        await step.cleanup.run("unlock", () => 1);
+        await step.sleep("hold", "1h");
+        await run("ship");
+      } catch (error) {
+        for (const name of undo) await run(name, step.cleanup);
+        throw error;
+      }
+    },
+  };
+  return saga;
+}
+
+test("a step that is added before a finished cleanup step fails the task without undoing it", async (t) => {
+  const saga = editedSaga();
+  const { handle, advance, client } = await startTask(t, saga.handler);
+  await advance("1m");
+  saga.added = "locked";
+  await advance("1h");
+  await assert.rejects(handle.result(), /does not reach the step "unlock"/u);
+  saga.added = "";
+  await client.tasks.retry(handle.id);
+  await handle.result();
+  assert.deepEqual(saga.effects, ["open", "charge", "ship"]);
+});
+
+for (const state of ["canceled", "failed"]) {
+  test(`a ${state} saga whose cleanup a new step cuts short says so, and the earlier code finishes it`, async (t) => {
+    const saga = Object.assign(editedSaga(), { down: ["ship", "refund"] });
+    const config = { onFailure: () => undefined, onCancel: () => undefined };
+    const { handle, advance, client } = await startTask(t, saga.handler, { config });
+    await advance(state === "canceled" ? "1m" : "2h");
+    Object.assign(saga, { added: "early", down: [] });
+    await (state === "canceled" ? handle.cancel() : client.tasks.retry(handle.id));
+    await assert.rejects(handle.result(), /has not reached the completed step "charge"/u);
+    saga.added = "";
+    await client.tasks.retry(handle.id);
+    await advance("2h");
+    assert.equal((await handle.get()).state, state);
+    assert.deepEqual(saga.effects, ["open", "charge", "close", "refund"]);
+  });
+}
