@@ -292,6 +292,21 @@ class StepsRound {
     return shardOfTaskId(bytes, 0, this.api.script.sim.shardIds.length);
   }
 
+  /** A fault can hold up the cancel and the report of a child in another shard, but only while it lasts. */
+  private async checkChildEnds(shown: readonly ShownStep[]): Promise<void> {
+    const { api, id } = this;
+    const { sim } = api.script;
+    const expectation = `${id} learns of its canceled child`;
+    let steps = shown;
+    while (steps.some((step) => step.childId && isUnfinished(step))) {
+      must(this.shardOf(this.childId ?? id) !== this.shardOf(id), "a cancel reaches the child", id);
+      sim.expectations.add(expectation);
+      await sim.sleep(100);
+      ({ steps } = await api.sendFor<ShownSteps>("GET /tasks/:id/steps", id));
+    }
+    sim.expectations.delete(expectation);
+  }
+
   private async checkOutcome(taskState: string): Promise<void> {
     const { api, id, finished, events } = this;
     const { steps, signals } = await api.sendFor<ShownSteps>("GET /tasks/:id/steps", id);
@@ -307,11 +322,7 @@ class StepsRound {
     const child = finished.get("child");
     const hasResult = child?.state !== "completed" || child.result === this.childId;
     must(hasResult, "a step has the result of its child", id);
-    must(
-      !steps.some((step) => step.childId && isUnfinished(step)),
-      "a cancel reaches the child",
-      id,
-    );
+    await this.checkChildEnds(steps);
     const left = await api.countUnfinished(this.childQueue);
     must(left === 0, "a step creates one child", id, left);
   }
