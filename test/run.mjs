@@ -117,6 +117,7 @@ const slow = [
   "unit/clients/typescript/steps/outcomes.",
   "unit/clients/typescript/steps/parked-endings.",
   "unit/clients/typescript/steps/restarts.",
+  "unit/clients/typescript/steps/skipped-cleanups.",
   "unit/clients/typescript/values/stored-form.",
   "unit/engine/queue/indexes.",
   "unit/engine/queue/model.",

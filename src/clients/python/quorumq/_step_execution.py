@@ -998,7 +998,8 @@ class StepExecution:
         must not undo work that a retry can continue.
         """
         log = self.log
-        if log.ending is None and log.steps.get(pinned, {}).get("cleanup") and log.is_behind_work:
+        may_continue = log.ending is None and not self._open_fields.get("failureHook")
+        if may_continue and log.steps.get(pinned, {}).get("cleanup") and log.is_behind_work:
             await self._send("finish", {"outcome": "threw"})
             self._leave(failure(self._fail_for_skipping(pinned)))
         else:

@@ -202,11 +202,14 @@ class StepLog:
         return sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf))
 
     def unreached_work(self) -> str | None:
-        """Returns the last step that has completed work, unless the handler has called it."""
-        for step in reversed(self._in_sequence()):
+        """Returns the last completed work, unless the handler has called it or what began next."""
+        is_passed = True
+        for step in reversed([one for one in self._in_sequence() if not one.get("cleanup")]):
             has_worked = step["kind"] in ("run", "child") and step["state"] == "completed"
-            if not step.get("cleanup") and (has_worked or step["kind"] == "loop"):
-                return None if step["name"] in self.used else str(step["name"])
+            if has_worked or step["kind"] == "loop":
+                return None if is_passed or step["name"] in self.used else str(step["name"])
+            has_begun = step["state"] != "canceled" or step.get("sequence") != step["order"]
+            is_passed = has_begun and step["name"] in self.used
         return None
 
     @property

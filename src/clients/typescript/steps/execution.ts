@@ -1085,7 +1085,8 @@ export class StepExecution implements StepListener {
    */
   private async refusePath(pinned: string): Promise<void> {
     const { log } = this;
-    const isHidden = log.ending === null && log.get(pinned)?.cleanup && log.isBehindWork;
+    const mayContinue = log.ending === null && !this.hooks?.onFailure;
+    const isHidden = mayContinue && log.get(pinned)?.cleanup && log.isBehindWork;
     if (isHidden) await this.link.send("finish", fieldsOf({ outcome: "threw" }));
     const error = this.failForSkipping(pinned);
     if (!isHidden) return;

@@ -121,14 +121,17 @@ export class StepLog {
     return [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
   }
 
-  /** Returns the last step that has completed work, unless the handler has called it. */
+  /** Returns the last step that has completed work, unless the handler has called it or the one that began next. */
   unreachedWork(): string | null {
-    const last = this.inSequence().findLast(
-      ({ kind, state, cleanup }) =>
-        !cleanup &&
-        (kind === "loop" || (state === "completed" && (kind === "run" || kind === "child"))),
+    const steps = this.inSequence().filter(({ cleanup }) => !cleanup);
+    const at = steps.findLastIndex(
+      ({ kind, state }) =>
+        kind === "loop" || (state === "completed" && (kind === "run" || kind === "child")),
     );
-    return last && !this.used.has(last.name) ? last.name : null;
+    const [last, next] = [steps[at], steps[at + 1]];
+    if (!last || !next || this.used.has(last.name)) return null;
+    const hasBegun = next.state !== "canceled" || startOf(next) !== next.order;
+    return hasBegun && this.used.has(next.name) ? null : last.name;
   }
 
   /** Whether the last stored step is not part of a cleanup, and the handler has not called it. */

@@ -200,3 +200,23 @@ for (const state of ["canceled", "failed"]) {
     assert.deepEqual(saga.effects, ["open", "charge", "close", "refund"]);
   });
 }
+
+test("a failure hook follows the compensation, also if a new step has failed the task", async (t) => {
+  const saga = editedSaga();
+  const config = { onFailure: () => void saga.effects.push("hook") };
+  const { advance } = await startTask(t, saga.handler, { config });
+  await advance("1m");
+  saga.added = "locked";
+  await advance("2h");
+  assert.deepEqual(saga.effects, ["open", "charge", "refund", "close", "hook"]);
+});
+
+test("a task whose last completed step was removed can be canceled", async (t) => {
+  const saga = Object.assign(editedSaga(), { added: "locked" });
+  const { handle, advance } = await startTask(t, saga.handler);
+  await advance("1m");
+  saga.added = "";
+  await handle.cancel();
+  await advance("1m");
+  assert.equal((await handle.get()).state, "canceled");
+});
