@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 
@@ -262,6 +263,18 @@ def test_a_sleep_of_a_month_takes_two_executions(quorumq_server, client):
     quorumq_server.advance("30d")
     assert handle.result() == Video("v")
     assert set(executions) == {START, START + timedelta(days=30)}
+
+
+def test_time_passes_for_sleeps_on_threads(quorumq_server, client):
+    @task("naps")
+    def naps(_, context) -> int:
+        with ThreadPoolExecutor() as pool:
+            return len(list(pool.map(context.step.sleep, ["a", "b"], ["1d", "1d"])))
+
+    quorumq_server.serve(naps)
+    handle = client.tasks.enqueue(naps, {})
+    quorumq_server.advance("1d")
+    assert handle.result() == 2
 
 
 def test_every_client_reaches_the_test_server_and_handlers_wait_for_a_drain(quorumq_server):

@@ -13,6 +13,7 @@ import contextvars
 import math
 import os
 import threading
+import time
 from collections import deque
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
@@ -40,6 +41,8 @@ _CLAIM_RETRY_SECONDS = 2
 _SEARCH_SECONDS = (0.5, 10)
 _UNSETTLED_MAX = 10_000
 _STOP_SECONDS = 5
+# How long a test server waits for a parked handler. Threads that only wait look like working ones.
+_PARKED_BUSY_SECONDS = 3
 _CONCURRENCY_MAX = 1000
 _DAY_SECONDS = 86_400
 
@@ -243,7 +246,11 @@ class Engine:
 
     @property
     def is_busy(self) -> bool:
-        return bool(self._leases or self._parked or self._batcher.asides)
+        if self._leases:
+            return True
+        since = time.monotonic() - _PARKED_BUSY_SECONDS
+        may_resume = any(one.parked_at > since for one in list(self._parked.values()))
+        return may_resume or bool(self._batcher.asides)
 
     def runs_on(self, loop: asyncio.AbstractEventLoop) -> bool:
         return self._application_loop is loop and not self.stopped.done()
@@ -301,7 +308,7 @@ class Engine:
             self._leases.discard(lease)
             if not lease.is_settled:
                 self._unsettled.append(_key_of(lease.task.raw))
-            if not execution.done.done() and not lease.was_parked:
+            if not execution.done.done() and not lease.parked_at:
                 self._overrunning.append(execution)
 
 

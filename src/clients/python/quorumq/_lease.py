@@ -88,7 +88,8 @@ class Lease:
         self._is_suspended = False
         self._resumption: Json | None = None
         self.is_stopping = False
-        self.was_parked = False
+        self.parked_at = 0.0
+        """When its handler was parked, in monotonic seconds; 0 = never."""
         self.is_settled = False
         """Whether the server has confirmed the end of the lease."""
         self._output = execution.state.output
@@ -207,7 +208,7 @@ class Lease:
                 oldest.drop()
             self._over.set()
 
-        self._departure, self.was_parked = settlement, True
+        self._departure, self.parked_at = settlement, time.monotonic()
         self._post(park)
 
     def unpark(self) -> None:
