@@ -173,3 +173,16 @@ test("a race keeps its winner if the worker that could not store it continues th
   const faults = [{ kind: "partition", at: 7 }] as const;
   await assertAgrees(await runTrial({ ...calm, seed: 139232590, workers: 2, faults, programs }));
 });
+
+test("a cleanup has reached the steps of a round whose checkpoint is not stored", async () => {
+  const nodes: Node[] = [
+    { kind: "ask", id: 8, ms: 0 },
+    { kind: "loop", id: 16, times: 3, body: { kind: "run", id: 17, maxAttempts: 3 } },
+  ];
+  const programs = [{ body: { kind: "all", id: 1, nodes } as const }];
+  const faults = [
+    { kind: "crash after request", at: 12 },
+    { kind: "cancel", at: 11, ms: 3000 },
+  ] as const;
+  await assertAgrees(await runTrial({ ...calm, seed: 189976614, faults, programs }));
+});

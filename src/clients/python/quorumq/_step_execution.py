@@ -875,6 +875,9 @@ class StepExecution:
     def _on_stored(self, call: Call, step: Json) -> None:
         if call.rounds is not None:
             self._end_round(call.name, call.rounds)
+            # After a refusal the server keeps the round's steps.
+            if call.is_cleanup or not self.was_refused:
+                self.log.drop(round_prefix(call.name, call.rounds - 1))
         self.log.merge({**step, "cleanup": True} if call.is_cleanup else step)
         self._learn(call)
         call.is_new = True
@@ -887,7 +890,6 @@ class StepExecution:
             self._reject(call, ended_round(call.name))
         kept = {name: one for name, one in self.rounds.items() if not name.startswith(prefix)}
         self.rounds = kept | {loop: rounds}
-        self.log.drop(prefix)
 
     async def _deliver(self, call: Call) -> None:
         step = call.step or {}

@@ -730,7 +730,7 @@ export class StepExecution implements StepListener {
         ? {}
         : await this.send(request.op, call.fields + request.fields);
       if (!this.calls.has(call)) return;
-      if (spec.rounds !== undefined) this.endRound(name, spec.rounds);
+      if (spec.rounds !== undefined) this.endRound(name, spec.rounds, !isUnstored);
       this.log.merge((spec.isCleanup ? { ...step, cleanup: true } : step) as StoredStep);
       this.learn(call);
       call.isNew = true;
@@ -784,12 +784,12 @@ export class StepExecution implements StepListener {
     });
   }
 
-  private endRound(loop: string, rounds: number): void {
+  private endRound(loop: string, rounds: number, isStored: boolean): void {
     const prefix = roundPrefix(loop, rounds - 1);
     this.forget((call) => call.spec.name.startsWith(prefix));
     for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.exitLoop(name);
     this.rounds.set(loop, rounds);
-    this.log.dropRound(loop, rounds - 1);
+    if (isStored) this.log.dropRound(loop, rounds - 1);
   }
 
   /** A `run` that a failed worker may have begun runs again, so that the handler learns what it has done. */
