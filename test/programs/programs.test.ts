@@ -186,3 +186,17 @@ test("a cleanup has reached the steps of a round whose checkpoint is not stored"
   ] as const;
   await assertAgrees(await runTrial({ ...calm, seed: 189976614, faults, programs }));
 });
+
+test("a loop that races a step has the same place before and in a failed handler's cleanup", async () => {
+  const rivals: Node[] = [
+    { kind: "run", id: 11, maxAttempts: 3, fails: 3 },
+    { kind: "loop", id: 13, times: 1, body: { kind: "run", id: 14, maxAttempts: 3 } },
+  ];
+  const undo: Node = { kind: "run", id: 15, cleanup: true };
+  const nodes: Node[] = [
+    { kind: "try", body: { kind: "race", id: 10, nodes: rivals }, finally: undo },
+    { kind: "run", id: 16, maxAttempts: 1, needsService: true },
+  ];
+  const programs = [{ body: { kind: "all", id: 9, nodes } as const }];
+  await assertAgrees(await runTrial({ ...calm, seed: 722523613, faults: [], programs }));
+});

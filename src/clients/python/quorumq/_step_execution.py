@@ -698,9 +698,12 @@ class StepExecution:
 
     def _feign_refusals(self) -> None:
         """Gives the calls the outcomes that a cleanup would, without storing them."""
-        for call in [one for one in self._calls if not (one.is_busy or one.is_cleanup)]:
+        calls = [one for one in self._calls if not (one.is_busy or one.is_cleanup)]
+        for call in sorted(calls, key=lambda one: one.kind == "loop"):
             if call.kind == "loop":
-                if call.is_due and call.item is not None:
+                # As in the cleanup, it goes on only after the outcomes and refusals of the others.
+                is_next = not any(one.has_outcome and self._is_wanted(one) for one in self._calls)
+                if is_next and call.is_due and call.item is not None:
                     self._on_stored(call, call.item.step or {})
             elif not call.has_outcome or is_untaken(call.step or {}):
                 call.learn({"name": call.name, "kind": call.kind, "state": "canceled"})

@@ -809,7 +809,9 @@ export class StepExecution implements StepListener {
   private mayBegin(call: Call): boolean {
     const { name, kind, rounds } = call.spec;
     if (this.phase === "closed" || this.departure !== null) return false;
-    if (this.phase === "probing") return kind === "loop" && !call.spec.isCleanup;
+    // As in the cleanup, a loop goes on only after the outcomes and refusals of the other calls.
+    if (this.phase === "probing")
+      return kind === "loop" && !call.spec.isCleanup && !this.some((other) => other.isDeliverable);
     if (this.isStopping && (kind === "run" || kind === "loop") && !this.isRefused(call))
       return false;
     if (call.step === undefined && this.leavesPath(call)) return false;
