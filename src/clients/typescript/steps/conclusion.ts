@@ -44,7 +44,7 @@ export async function conclude(
     const { hasSeenEnding } = execution;
     const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
     if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);
-    const [lost] = execution.branchFailures;
+    const lost = execution.branchFailures.at(0);
     let failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
     if (failure && execution.owesCleanup) {
