@@ -220,3 +220,51 @@ test("a task whose last completed step was removed can be canceled", async (t) =
   await advance("1m");
   assert.equal((await handle.get()).state, "canceled");
 });
+
+test("a bulk retry does not ship a refunded order", async (t) => {
+  const { handler, effects } = refundedOrder(true);
+  const { handle, advance, client } = await startTask(t, handler);
+  await advance("2h");
+  assert.equal((await client.queues.retry("job")).retried, 1);
+  await assert.rejects(handle.result(), /does not reach the step "alert"/u);
+  assert.deepEqual([...effects], ["refund"]);
+});
+
+test("a refunded order that is purged while it waits does not ship", async (t) => {
+  const { handler, effects } = refundedOrder(true);
+  const { handle, advance, client } = await startTask(t, handler);
+  await advance("1m");
+  await client.queues.purge("job", { states: ["waiting"] });
+  await advance("2h");
+  await assert.rejects(client.tasks.retry(handle.id), { code: "not_found" });
+  assert.deepEqual([...effects], ["refund"]);
+});
+
+test("a refund that a node has no space to store waits, and then runs once", async (t) => {
+  const saga = Object.assign(editedSaga(), { down: ["ship"] });
+  let isFull = true;
+  const intercept: Setup["intercept"] = async (items, forward) =>
+    isFull && items[0]?.name === "refund" ? itemError(items, "insufficient_storage") : forward();
+  const { handle, advance } = await startTask(t, saga.handler, { intercept });
+  await advance("62m");
+  assert.deepEqual(saga.effects, ["open", "charge"]);
+  isFull = false;
+  await advance("1h");
+  await assert.rejects(handle.result(), /down/u);
+  assert.deepEqual(saga.effects, ["open", "charge", "refund", "close"]);
+});
+
+test("a task with the maximum number of steps is refunded", async (t) => {
+  let refunds = 0;
+  const { handle } = await startTask(t, async ({ step }) => {
+    try {
+      await Promise.all(Array.from({ length: 1_000 }, (_, n) => step.run(`charge ${n}`, () => n)));
+      await step.run("ship", () => 1);
+    } catch (error) {
+      await step.cleanup.run("refund", () => refunds++);
+      throw error;
+    }
+  });
+  await assert.rejects(handle.result(), /1,?000/u);
+  assert.equal(refunds, 1);
+});
