@@ -241,6 +241,42 @@ class StepTest(StepCase):
             until(lambda handle=handle, state=state: handle.get().state == state)
         self.assertEqual(refunds, ["early"])
 
+    def test_a_task_whose_last_completed_step_was_removed_can_be_canceled(self):
+        names = ["charge", "check"]
+
+        def handler(payload, context):
+            for name in names:
+                context.step.run(name, lambda: None)
+            context.step.wait_for("approved")
+
+        self.work(handler, on_cancel=lambda *_: None)
+        self.suspended(handle := self.enqueue())
+        names.pop()
+        handle.cancel()
+        self.assertEqual(self.failure_of(handle).state, "canceled")
+
+    def test_a_failure_hook_follows_the_refund_if_a_new_step_has_failed_the_task(self):
+        added, trail = [], []
+
+        def handler(payload, context):
+            step = context.step
+            step.run("charge", lambda: None)
+            try:
+                for name in added:
+                    step.run(name, lambda: None)
+                step.cleanup.run("unlock", lambda: None)
+                step.wait_for("approved")
+            except Exception:
+                step.cleanup.run("refund", lambda: trail.append("refund"))
+                raise
+
+        self.work(handler, on_failure=lambda *_: trail.append("hook"))
+        self.suspended(handle := self.enqueue())
+        added.append("check")
+        handle.signal("approved")
+        self.failure_of(handle)
+        self.assertEqual(trail, ["refund", "hook"])
+
     @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
     def test_the_time_limit_of_a_step_fails_its_attempt_even_if_it_hangs(self):
         release = threading.Event()
@@ -784,6 +820,35 @@ class AsyncStepTest(StepCase):
             self.assertEqual(effects, ["hold", "release"])
 
         self.run_with(handler, script)
+
+    def test_a_race_with_a_loop_has_one_winner_after_the_handler_has_failed(self):
+        winners = []
+
+        async def handler(payload, context):
+            step, ended = context.step, []
+
+            async def body(_, current):
+                return current.done(None)
+
+            async def rival(name, call):
+                with suppress(QuorumQError):
+                    await call
+                ended.append(name)
+
+            async def branch():
+                with suppress(QuorumQError):
+                    await step.sleep("z", "1h")
+                await asyncio.gather(
+                    rival("loop", step.loop("rounds", 0, body)),
+                    rival("sleep", step.sleep("pause", "1h")),
+                )
+                winners.append(ended[0])
+                await step.cleanup.run("release", lambda: None)
+
+            await asyncio.gather(step.run("bad", lambda: throw(FailTask("no"))), branch())
+
+        self.run_with(handler, lambda: self.failure_of(self.enqueue()))
+        self.assertEqual(set(winners), {"sleep"})
 
     def test_the_failed_refund_of_a_branch_is_owed(self):
         effects, down = [], {"ship"}
