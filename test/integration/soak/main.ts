@@ -2,7 +2,7 @@
  * `npm run test:soak` runs a mixed load on three nodes with four shards, with one fault per minute.
  * It fails if a call fails, a task is not run, a node exits or stays unready, or a resource keeps
  * growing. The node n1 is never restarted, so that a leak has the whole run to show. It needs a
- * build, Linux and `cc`.
+ * build, Linux, `cc` and a free core.
  *
  *   --minutes 120   duration; a run of less than half an hour ends before anything levels off
  *   --rate 100      plain tasks per second
@@ -146,8 +146,8 @@ async function run(): Promise<void> {
     for (const [name, value] of figures) series.set(name, [...(series.get(name) ?? []), value]);
     if (minute === 1) console.log(`seed ${seed}; ${figures.map(([name]) => name).join(", ")}`);
     const row = figures.map(([, value]) => value.toFixed(0)).join(" ");
-    const counts = `${load.pending.size} pending, ${load.errors.length} errors`;
-    console.log(`minute ${minute}: ${row}; ${counts}; ${fault}`);
+    console.log(`minute ${minute}: ${row}; ${load.pending.size} pending; ${fault}`);
+    if (failures.length + load.errors.length > 0) throw new Error(`stopped in minute ${minute}`);
   }
   await load.stopProducing();
   await cluster.until("all tasks run", async () => load.pending.size === 0 || null, recoveryMs);
