@@ -9,6 +9,7 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import type { StepOp } from "../../../common/base/task/steps.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
+import { OpenCalls } from "../http/api.ts";
 import { requiredArray } from "../http/json-source.ts";
 import { errorOfBody, type HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
@@ -44,6 +45,7 @@ type ItemResult = StepResponse | QuorumQError;
 export class StepBatcher {
   readonly http: HttpRequester;
   private readonly closing = new AbortController();
+  private readonly calls = new OpenCalls();
   /** At most one entry per held task. */
   private ready: ItemQueue[] = [];
   private readonly retries = new Map<TimerHandle, () => void>();
@@ -62,9 +64,16 @@ export class StepBatcher {
     this.scheduleFlush();
   }
 
-  /** Fails all items, now and later. */
+  /** Calls an operation for the worker. Its retries end with `close`, so that the process can exit. */
+  readonly call: HttpRequester["call"] = (id, parameters, input, overrides) =>
+    this.calls.wait(undefined, (abortSignal) =>
+      this.http.call(id, parameters, { ...input, call: { abortSignal } }, overrides),
+    );
+
+  /** Fails all items and calls, now and later. */
   close(): void {
     this.closing.abort(new QuorumQError("closed", "the worker was stopped"));
+    void this.calls.close();
     for (const [timer, retry] of this.retries) {
       timer.cancel();
       retry();

@@ -179,7 +179,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   /** Resolves to whether the task has finished or is gone, whoever has held it. */
   async hasTaskEnded(): Promise<boolean> {
     try {
-      const { state } = await this.batcher.http.call("getTask", [this.taskId]);
+      const { state } = await this.batcher.call("getTask", [this.taskId]);
       return !unfinishedStates.includes(state);
     } catch (error) {
       return error instanceof QuorumQError && error.code === "not_found";
@@ -187,7 +187,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   async read(name: string): Promise<StoredStep> {
-    const step = await this.batcher.http.call("getTaskStep", [this.taskId, name]);
+    const step = await this.batcher.call("getTaskStep", [this.taskId, name]);
     return decodeStep(this.extensions.codec, this.queue, step as StoredStep);
   }
 

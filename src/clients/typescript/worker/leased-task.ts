@@ -221,7 +221,7 @@ export class LeasedTask implements ProgressReporter {
   output(): OutputWriter {
     const { origin } = this;
     const { batcher, extensions } = this.stepHost as StepHost;
-    origin.writer ??= new OutputWriter(batcher.http, extensions.codec, () => origin.current);
+    origin.writer ??= new OutputWriter(batcher, extensions.codec, () => origin.current);
     return origin.writer;
   }
 

@@ -11,8 +11,8 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import { applyChunk, type OutputChunk } from "../../../common/base/task/output.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { FailTask, RetryTask } from "../errors.ts";
-import type { HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
+import type { StepBatcher } from "../steps/batcher.ts";
 import type { HandlerOutcome } from "../steps/conclusion.ts";
 import type { ExecutionSource } from "../steps/handler-steps.ts";
 import { hasOutputText, type OutputSink } from "../steps/link.ts";
@@ -48,7 +48,7 @@ export function writeOutput(
 }
 
 export class OutputWriter implements OutputSink {
-  private readonly http: HttpRequester;
+  private readonly batcher: StepBatcher;
   private readonly codec: ValueCodec | undefined;
   private readonly lease: () => OutputLease;
   /** The text of the handler and of its running steps, by part, and its total length. */
@@ -63,8 +63,8 @@ export class OutputWriter implements OutputSink {
   private timer: TimerHandle | null = null;
   private overflow: FailTask | null = null;
 
-  constructor(http: HttpRequester, codec: ValueCodec | undefined, lease: () => OutputLease) {
-    this.http = http;
+  constructor(batcher: StepBatcher, codec: ValueCodec | undefined, lease: () => OutputLease) {
+    this.batcher = batcher;
     this.codec = codec;
     this.lease = lease;
   }
@@ -75,7 +75,8 @@ export class OutputWriter implements OutputSink {
     this.chars += text.length;
     this.written.set(part, (this.written.get(part) ?? "") + text);
     this.unsent.add(part);
-    this.timer ??= this.http.effects.timers.after(constants.clientOutputMs, () => this.sendDue());
+    const { timers } = this.batcher.http.effects;
+    this.timer ??= timers.after(constants.clientOutputMs, () => this.sendDue());
   }
 
   /** An error recurs in a later flush, whose caller reports it. */
@@ -119,7 +120,7 @@ export class OutputWriter implements OutputSink {
 
   /** Retries for as long as the lease lasts. */
   private async send(): Promise<void> {
-    const { http } = this;
+    const { http } = this.batcher;
     for (let attempts = 1; ; attempts++) {
       try {
         return await this.sendDifference();
@@ -146,7 +147,7 @@ export class OutputWriter implements OutputSink {
       this.stored = await this.read(id, leaseToken);
       for (const part of this.written.keys()) this.unsent.add(part);
     }
-    const { stored } = this;
+    const { stored, batcher } = this;
     // What the handler writes from now on is left to the next call.
     const texts = [...this.unsent].map((part) => [part, this.written.get(part) ?? ""] as const);
     for (const [part, text] of texts) {
@@ -159,7 +160,7 @@ export class OutputWriter implements OutputSink {
           leaseToken: String(leaseToken),
           position: stored.position,
         };
-        const appended = await this.http.call("appendOutput", [id], { fields }, { changes: false });
+        const appended = await batcher.call("appendOutput", [id], { fields }, { changes: false });
         stored.position = appended.position;
         applyChunk(stored.parts, chunk);
       }
@@ -186,7 +187,7 @@ export class OutputWriter implements OutputSink {
   private async read(id: string, leaseToken: number): Promise<StoredOutput> {
     const parts = new Map<string, string>();
     for (let position = 0; ; ) {
-      const page = await this.http.call("getOutput", [id], { fields: { position } });
+      const page = await this.batcher.call("getOutput", [id], { fields: { position } });
       for (const chunk of page.chunks) applyChunk(parts, this.decode(chunk as OutputChunk));
       position = page.position;
       if (!page.hasMore) return { leaseToken, parts, position };

@@ -199,7 +199,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       this.scheduleRequest();
     };
     const hasSteps = async (taskId: string) =>
-      (await connection.http.call("getTask", [taskId])).hasSteps === true;
+      (await batcher.call("getTask", [taskId])).hasSteps === true;
     const host = effects.testServer;
     this.parked = new ParkedExecutions({ capacity, live, hasSteps, onStalled, host });
   }

@@ -26,7 +26,12 @@ async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a
   const startProcess = (name: string) => {
     /** The queues whose claims reach the server no longer. */
     const cutOff: string[] = [];
+    const reads = { areRefused: false, refusals: 0 };
     const send: TestServerLink["send"] = async (request) => {
+      if (reads.areRefused && request.method === "GET" && request.path.startsWith("/v1/tasks/")) {
+        reads.refusals++;
+        return { status: 503, headers: {}, text: '{"code":"no_leader","error":"no leader"}' };
+      }
       const isCutOff = cutOff.some((queue) => `${request.body}`.includes(`"queues":["${queue}"]`));
       if (isCutOff) await once(request.signal, "abort");
       return node.send(request);
@@ -46,9 +51,9 @@ async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a
       await loop.finish(worker.start());
       return worker;
     };
-    return { client, work, cutOff };
+    return { client, work, cutOff, reads };
   };
-  const { client, work, cutOff } = startProcess("client");
+  const { client, work, cutOff, reads } = startProcess("client");
   const enqueue = async (queue: string) => {
     const { id } = await loop.finish(client.tasks.enqueue(queue, {}));
     await node.advance(2000);
@@ -70,6 +75,7 @@ async function holdPermit(t: TestContext, settings: WorkerSettings, queues = ["a
     holder,
     work,
     cutOff,
+    reads,
     startProcess,
     enqueue,
     assertCompletes,
@@ -106,6 +112,18 @@ test("an execution of a stopped worker frees its permit", async (t) => {
   await loop.finish(worker.stop());
   await work(["a"]);
   await assertCompletes(holder);
+});
+
+test("a worker that stops during an outage no longer asks for its parked tasks", async (t) => {
+  const { node, loop, worker, reads, enqueue } = await holdPermit(t, {});
+  reads.areRefused = true;
+  await enqueue("b");
+  await node.advance(12_000);
+  await loop.finish(worker.stop({ graceSeconds: 0 }));
+  const { refusals } = reads;
+  assert.ok(refusals > 0);
+  await node.advance(60_000);
+  assert.equal(reads.refusals, refusals);
 });
 
 test("two processes each stall with the task whose execution the other has parked", async (t) => {
