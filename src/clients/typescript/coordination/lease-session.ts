@@ -102,7 +102,10 @@ export class LeaseSession {
   /** Releases a lease. Resolves when the server confirms it or the lease has expired anyway. */
   leave(departure: ReleasableLease): Promise<void> {
     this.holders.delete(departure as SessionLease);
-    if (this.holders.size === 0) this.watching?.abort();
+    if (this.holders.size === 0) {
+      this.watching?.abort();
+      this.reschedule();
+    }
     return new Promise((resolve) => {
       if (this.departures.size === 0) this.effects.timers.soon(() => void this.sendDepartures());
       this.departures.set(departure, resolve);

@@ -339,11 +339,9 @@ class GroupMembership extends LeaseHolder {
       });
     } catch (error) {
       this.log.warn({ err: error }, "resources could not be released");
-      if (!this.isStopped) {
-        const again = () => void this.sendReleased(released);
-        this.effects.timers.after(constants.clientBackoffMs, again);
-        return;
-      }
+      const again = () => void this.sendReleased(released);
+      if (!this.isStopped) this.effects.timers.after(constants.clientBackoffMs, again);
+      return;
     }
     released.splice(0, items.length);
     if (released.length > 0) await this.sendReleased(released);
