@@ -20,6 +20,7 @@ from quorumq import (
     TaskAborted,
     TaskFailedError,
     _engine,
+    _lease,
     task,
 )
 
@@ -122,6 +123,20 @@ class Scope:
         return self.prefix + self.own(node)
 
 
+interpreters = []
+
+
+def report_loss(lease, reason, lose=_lease.Lease._lose):
+    """A handler that has returned does not see a loss, although its branches may still run."""
+    for one in interpreters:
+        if reason == "lease_lost" and one.context._state is lease._execution.state:
+            one.emit("aborted", worker=one.worker)
+    lose(lease, reason)
+
+
+_lease.Lease._lose = report_loss
+
+
 class Interpreter:
     def __init__(self, job, context):
         self.job, self.context, self.worker = job, context, next(executions)
@@ -133,6 +148,7 @@ class Interpreter:
 
     async def start(self, node, value):
         self.emit("start")
+        interpreters.append(self)
         try:
             return await self.evaluate(node, Scope(self.context.step), value)
         except (TaskAborted, asyncio.CancelledError):

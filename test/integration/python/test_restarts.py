@@ -11,7 +11,9 @@ def handler(payload):
     time.sleep(600)
 quorumq.Client().create_worker(queues=[sys.argv[1]], handler=handler).start()
 print("started", flush=True)
-time.sleep(600)
+# Python handles a signal that arrives just before a sleep only after it.
+for _ in range(1200):
+    time.sleep(0.1)
 """
 
 
