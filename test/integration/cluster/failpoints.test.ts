@@ -88,8 +88,11 @@ async function atJoin(testCluster: Cluster, point: Failpoint): Promise<void> {
   const victim = point.scene === "newcomer joins" ? newcomer : leader;
   build.arm(victim, point);
   await newcomer.launch({ RAFT_BOOTSTRAP: "false" });
-  const added = addMemberAtOnce(other, newcomer).catch(() => undefined);
-  await untilCrashed(victim, point);
+  await newcomer.listening();
+  const added = addMemberAtOnce(other, newcomer).catch((error) => error);
+  await untilCrashed(victim, point).catch(async (error) => {
+    throw new Error(`${error}; the error of its addition: ${await added}`);
+  });
   await added;
   await (victim === newcomer ? victim.launch({ RAFT_BOOTSTRAP: "false" }) : victim.start());
   // the interrupted request may be repeated
