@@ -168,6 +168,8 @@ class Application {
   /** The times for which the scheduler's jobs were due. */
   readonly ticks: number[] = [];
   readonly edits: Edit[] = [];
+  /** The versions whose first delivery was lost with the leader. */
+  readonly redelivered = new Set<number>();
   /** Whether a move has begun, and the producers still use Redis. */
   isMoving = false;
   mostExports = 0;
@@ -238,11 +240,17 @@ function assertRanOnce(app: Application): void {
   }
 }
 
-function assertDebounced(t: TestContext, { runs, versions, edits }: Application): void {
+function assertDebounced(
+  t: TestContext,
+  { runs, versions, edits, redelivered }: Application,
+): void {
   const indexed = runs.index.map(({ n }) => n);
   assert.equal(new Set(indexed).size, indexed.length, "no version is indexed twice");
   for (const [document, n] of versions) {
-    const last = runs.index.findLast((run) => run.document === document);
+    // Like a stalled job on Redis, a version whose lease has expired runs behind later ones.
+    const last = runs.index.findLast(
+      (run) => run.document === document && (run.n === n || !redelivered.has(run.n)),
+    );
     assert.ok(indexed.includes(n), `the last version of document ${document} is indexed`);
     assert.equal(last?.n, n, `the last version of document ${document} is indexed last`);
   }
@@ -392,12 +400,17 @@ test("an application moves to native workers under load, although the importer a
   for (const ms of startTimes.sort((a, b) => a - b))
     starts.push({ side: "quorumq", earliestMs: ms, latestMs: ms });
   assert.equal(starts.length, app.runs.api.length);
+  for await (const { id } of client.queues.listTasks("index", { section: "completed" })) {
+    const { expiredLeases, payload } = await client.tasks.get(id);
+    if (expiredLeases) app.redelivered.add((payload as Data).n);
+  }
 
   t.diagnostic(
     JSON.stringify({
       ...app.added,
       edits: app.edits.length,
       indexed: app.runs.index.length,
+      redelivered: [...app.redelivered],
       ticks,
     }),
   );
