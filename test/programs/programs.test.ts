@@ -139,6 +139,17 @@ test("a cancel does not reach a branch whose round is being checkpointed", async
   await assertAgrees(await runTrial({ ...calm, parks: false, faults, programs }));
 });
 
+test("a cancel does not reach a branch whose round has ended on a worker that stops", async () => {
+  const loser: Node = { kind: "io", body: { kind: "sleep", id: 7, ms: 1 } };
+  const race: Node = { kind: "race", id: 2, nodes: [{ kind: "sleep", id: 4, ms: 1 }, loser] };
+  const programs = [{ body: { kind: "loop", id: 1, times: 1, body: race } as const }];
+  const faults = [
+    { kind: "cancel", at: 3, ms: 20 },
+    { kind: "stop", at: 4 },
+  ] as const;
+  await assertAgrees(await runTrial({ ...calm, seed: 834481764, latencyMs: 10, faults, programs }));
+});
+
 test("a loop that ends after a cancel does not poll while another branch waits", async () => {
   const undo: Node = { kind: "sleep", id: 3, ms: 8000, cleanup: true };
   const nodes: Node[] = [

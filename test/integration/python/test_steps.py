@@ -777,6 +777,38 @@ class AsyncStepTest(StepCase):
         asyncio.run(main())
         self.assertEqual(errors, [])
 
+    def test_a_branch_does_not_continue_after_its_round_on_a_worker_that_stops(self):
+        effects, branches, workers = [], [], []
+
+        async def body(_, current):
+            begun, ended = asyncio.Event(), asyncio.Event()
+
+            async def branch():
+                await current.step.run("slow", lambda: begun.set() or ended.wait())
+                effects.append("continued")
+
+            branches.append(asyncio.create_task(branch()))
+            await begun.wait()
+            engine = workers[0]._engine
+            engine.stop()
+            await asyncio.to_thread(until, lambda: all(one.is_stopping for one in engine._leases))
+            ended.set()
+            return current.done(None)
+
+        async def handler(payload, context):
+            await context.step.loop("rounds", 0, body)
+
+        async def main():
+            async with AsyncClient(timeout_seconds=DEADLINE) as client:
+                workers.append(client.create_worker(queues=[self.queue], handler=handler))
+                await workers[0].start()
+                await asyncio.to_thread(workers[0]._engine.stopped.result, DEADLINE)
+
+        handle = self.enqueue()
+        asyncio.run(main())
+        self.assertEqual((handle.get().state, effects), ("ready", []))
+        self.assertIn("rounds/0/slow", self.names(handle))
+
     def test_a_task_waits_for_a_loop_that_a_branch_begins_after_the_handler_has_returned(self):
         effects, branches = [], []
 

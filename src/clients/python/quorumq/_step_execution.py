@@ -670,10 +670,12 @@ class StepExecution:
         if self.is_probed:
             self._feign_refusals()
         # In a round that is being dropped, a branch could not finish what it began on an outcome.
+        # A worker that stops leaves the checkpoint to the next, which drops the round too.
+        is_left = self.link.is_stopping and not self.is_probed
         dropped = tuple(
             round_prefix(one.name, one.rounds - 1)
             for one in self._calls
-            if one.is_busy and one.rounds
+            if one.rounds and (one.is_busy or (one.is_due and is_left))
         )
         staying = (call for call in self._calls if not call.name.startswith(dropped))
         outcomes = (call for call in staying if call.has_outcome and self._is_wanted(call))

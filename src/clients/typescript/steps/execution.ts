@@ -1010,9 +1010,12 @@ export class StepExecution implements StepListener {
 
   private nextOutcome(): Call | undefined {
     // In a round that is being dropped, a branch could not finish what it began on an outcome.
+    // A worker that stops leaves the checkpoint to the next, which drops the round too.
+    const isLeft = this.isStopping && this.phase !== "probing";
     const dropped: string[] = [];
-    for (const { isBusy, spec } of this.calls)
-      if (isBusy && spec.rounds) dropped.push(roundPrefix(spec.name, spec.rounds - 1));
+    for (const { isBusy, isDue, spec } of this.calls)
+      if (spec.rounds && (isBusy || (isDue && isLeft)))
+        dropped.push(roundPrefix(spec.name, spec.rounds - 1));
     let first: Call | undefined;
     for (const call of this.calls) {
       if ((first && call.order >= first.order) || !this.isDeliverable(call)) continue;
