@@ -18,18 +18,25 @@ after(async () => {
   directory.remove();
 });
 
-const abandon = (name: string, options: string, body: string) => `
+const abandon = (name: string, options: string, body: string, meanwhile = "") => `
   const hang = () => new Promise(() => begin());
   const job = defineTask({ name: "${name}", options: ${options}, handler: (_, { step }) => ${body} });
-  await client.tasks.enqueue(job, {});
+  const { id } = await client.tasks.enqueue(job, {});
   const worker = client.createWorker({ tasks: [job] });
   await Promise.all([worker.start(), begun]);
+  ${meanwhile}
   await worker.stop({ graceSeconds: 0 });`;
 
 const limit = "{ timeLimitSeconds: 3600 }";
+const hangingStep = `step.run("hang", hang, ${limit})`;
+const cancel = `
+  const canceled = new Promise((resolve) => worker.on("canceled", resolve));
+  await Promise.all([canceled, client.tasks.cancel(id, { force: true })]);`;
 const scripts = {
   "an abandoned handler with a time limit": abandon("a", limit, "hang()"),
-  "an abandoned step with a time limit": abandon("b", "{}", `step.run("hang", hang, ${limit})`),
+  "an abandoned step with a time limit": abandon("b", "{}", hangingStep),
+  "a canceled handler with a time limit": abandon("c", limit, "hang()", cancel),
+  "a canceled step with a time limit": abandon("d", "{}", hangingStep, cancel),
   "an owner with a long lease": `
     await client.groups.createOwner({ group: "g", ttlSeconds: 3600, onAcquire() {} }).start();
     await client.groups.get("g");`,

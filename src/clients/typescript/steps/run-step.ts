@@ -76,7 +76,7 @@ class Attempt implements Work {
   }
 
   abort(reason: QuorumQError): void {
-    if (reason.code === "closed") this.timer?.unref?.();
+    if (reason !== this.timeout) this.timer?.unref?.();
     this.reason ??= reason;
     this.#controller?.abort(reason);
   }

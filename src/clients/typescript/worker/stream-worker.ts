@@ -304,10 +304,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     for (const held of [...this.live.values()]) held.abort(reason);
     const { timers } = this.effects;
     let timer = timers.after(constants.clientAbortGraceMs, () => {
-      for (const held of [...this.live.values()]) {
-        held.timeLimit?.cancel();
-        this.settle(held, { kind: "abandon" });
-      }
+      for (const held of [...this.live.values()]) this.settle(held, { kind: "abandon" });
       // Tasks still unacknowledged by then are released when the stream closes, or their leases
       // expire.
       timer = timers.after(constants.clientStopAckMs, () => this.stopping?.idle());
@@ -831,6 +828,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (seconds === undefined) return null;
     const { timers } = this.effects;
     const expire = () => {
+      if (this.isClosed) return;
       const error = timeLimitError(seconds);
       held.timeoutError = error;
       timer = timers.after(constants.clientAbortGraceMs, () => {
@@ -839,12 +837,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       held.abort(error);
       this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
     };
-    let timer = timers.after(seconds * 1000, expire);
+    const start = (length: number) => {
+      const started = timers.after(length * 1000, expire);
+      // A handler that never ends must not keep the process alive after its worker has stopped.
+      started.unref?.();
+      return started;
+    };
+    let timer = start(seconds);
     const cancel = () => timer.cancel();
     const restart = (length = seconds) => {
       if (held.timeoutError !== null || !held.hasSlot) return;
       cancel();
-      timer = timers.after(length * 1000, expire);
+      timer = start(length);
     };
     return { seconds, cancel, restart };
   }
