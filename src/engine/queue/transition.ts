@@ -79,8 +79,10 @@ export interface Operation {
   readonly isImport: boolean;
 }
 
-/** What a command adds to the moves of a `Transition`. They apply only in a queue with an index. */
+/** What a command adds to the moves of a `Transition`. All but the first apply only in a queue with an index. */
 export interface MoveOptions {
+  /** Whether a task runs as a part of an ancestor, and so takes no position in its ordered key. */
+  readonly sharesKey?: boolean | undefined;
   /** Whether a task that becomes ready goes before the others of its priority and rank. */
   readonly front?: boolean | undefined;
   /** The JSON object that the event of each move gets as its `data`. */
@@ -301,7 +303,8 @@ export class Transition {
       this.move({ ...operation, to: 1 << canceled }, offset, canceled);
       return;
     }
-    const mayBeHeld = holdsTasks(block.queue.settings) || this.hasPosition(offset);
+    const mayBeHeld =
+      (holdsTasks(block.queue.settings) && !this.options?.sharesKey) || this.hasPosition(offset);
     if (
       mayBeHeld &&
       !operation.isImport &&

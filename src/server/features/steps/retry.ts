@@ -203,8 +203,9 @@ function markForRepeat(steps: TaskSteps, step: StepEntry, { sequence }: StepEntr
 function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): QueueError | null {
   const { block, offset } = task;
   const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
+  const sharesKey = state.attachmentsOf(block, offset)?.sharesKeyWithAncestor(block, offset);
   setStepColumns(state, block, offset, 0, 0);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, { isForced });
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], { sharesKey }, { isForced });
   setStepColumns(state, block, offset, flags, number);
   return refused === 0 ? null : rejectionOf(state, task, 0, isForced);
 }

@@ -204,6 +204,26 @@ describe("a parent whose queue becomes ordered", () => {
     assertHas(await node.task(child), { state: "ready" });
     await node.check();
   });
+
+  for (const shards of [1, 4]) {
+    for (const retry of [{}, { force: true }, { fromStep: "work", repeat: true }]) {
+      test(`does not hold back a child that is retried with ${JSON.stringify(retry)} (${shards} shards)`, async () => {
+        const node = await StepNode.start(shards);
+        const parent = await node.lease(keyed);
+        await node.invoke(parent, "kid", { queue: "q" });
+        await node.suspend(parent, "kid");
+        const child = await node.claim();
+        await node.op(child, "save", "work", { result: 1 });
+        await order(node);
+        const later = await node.create(keyed);
+        await node.finish(child, { state: "failed", error: "no" });
+        await node.must("POST /tasks/:id/retry", child.id, retry);
+        await node.suspend(await node.claim(), "kid");
+        await node.restart();
+        await assertRunInTurn(node, [child.id, parent.id, later.id]);
+      });
+    }
+  }
 });
 
 for (const shards of [1, 4]) {
