@@ -304,7 +304,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     for (const held of [...this.live.values()]) held.abort(reason);
     const { timers } = this.effects;
     let timer = timers.after(constants.clientAbortGraceMs, () => {
-      for (const held of [...this.live.values()]) this.settle(held, { kind: "abandon" });
+      for (const held of [...this.live.values()]) {
+        held.timeLimit?.cancel();
+        this.settle(held, { kind: "abandon" });
+      }
       // Tasks still unacknowledged by then are released when the stream closes, or their leases
       // expire.
       timer = timers.after(constants.clientStopAckMs, () => this.stopping?.idle());
