@@ -16,6 +16,11 @@ test("the product does what the reference says, with one shard and with four", a
   }
 });
 
+test("a workflow does not revive a task whose child has compensated since its cancel", async () => {
+  const failure = await runSeed(190372589);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

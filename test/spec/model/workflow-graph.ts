@@ -65,12 +65,17 @@ export class Workflow {
     );
   }
 
+  /** A child can compensate after its parent has been canceled. */
+  private mayRevive({ isRevivable, task }: Member): boolean {
+    return isRevivable && !hasCompensated(this.model, task);
+  }
+
   /** Returns the members that would be canceled again at once if `selected` ran again. */
   refused(selected: readonly Task[]): Set<Member> {
     const refused = new Set<Member>();
     const staysFailed = (member: Member) =>
       hasFailed(member) &&
-      (refused.has(member) || !(member.isRevivable || selected.includes(member.task)));
+      (refused.has(member) || !(this.mayRevive(member) || selected.includes(member.task)));
     for (let size = -1; size !== refused.size; ) {
       size = refused.size;
       const isDoomed = this.members.some((member) => staysFailed(member) && this.isFatal(member));
@@ -98,7 +103,7 @@ export class Workflow {
     if (!isUnfinished(task) || isEnding(task)) return;
     cancel(this.model, task);
     if (task.ending) task.ending.isRevivable = isRevivable;
-    else member.isRevivable = isRevivable && !hasCompensated(this.model, task);
+    else member.isRevivable = isRevivable;
   }
 
   update(): void {
@@ -114,7 +119,7 @@ export class Workflow {
     }
     const refused = members.some(({ isRevivable }) => isRevivable) ? this.refused([]) : null;
     for (const member of members) {
-      if (member.isRevivable && !refused?.has(member)) startOver(model, member.task, null);
+      if (this.mayRevive(member) && !refused?.has(member)) startOver(model, member.task, null);
     }
     const isDoomed = () => members.some((member) => hasFailed(member) && this.isFatal(member));
     while (!isDoomed() && members.some((member) => this.cancelIfCutOff(member)));

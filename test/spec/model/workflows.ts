@@ -166,8 +166,7 @@ export const workflows: Feature = (model) => {
     moved(task, from, cause) {
       const { workflow, member } = find(task) ?? {};
       if (!workflow || !member) return;
-      const hasCleanedUp =
-        cause === "endCleanup" && task.state === "canceled" && !hasCompensated(model, task);
+      const hasCleanedUp = cause === "endCleanup" && task.state === "canceled";
       member.isRevivable = hasCleanedUp && task.ending?.isRevivable === true;
       if (isUnfinished(task)) member.outcome = null;
       else member.outcome = isFinished(task) ? task.state : (member.outcome ?? "canceled");
