@@ -205,22 +205,38 @@ describe("a parent whose queue becomes ordered", () => {
     await node.check();
   });
 
+  /** Retries a failed child while its parent waits. Returns their ids, and that of a later task. */
+  async function retryChild(node: StepNode, options: object) {
+    const parent = await node.lease(keyed);
+    await node.invoke(parent, "kid", { queue: "q" });
+    await node.suspend(parent, "kid");
+    const child = await node.claim();
+    await node.op(child, "save", "work", { result: 1 });
+    await order(node);
+    const later = await node.create(keyed);
+    await node.finish(child, { state: "failed", error: "no" });
+    await node.must("POST /tasks/:id/retry", child.id, options);
+    await node.suspend(await node.claim(), "kid");
+    return [child.id, parent.id, later.id] as const;
+  }
+
   for (const shards of [1, 4]) {
     for (const retry of [{}, { force: true }, { fromStep: "work", repeat: true }]) {
       test(`does not hold back a child that is retried with ${JSON.stringify(retry)} (${shards} shards)`, async () => {
         const node = await StepNode.start(shards);
-        const parent = await node.lease(keyed);
-        await node.invoke(parent, "kid", { queue: "q" });
-        await node.suspend(parent, "kid");
-        const child = await node.claim();
-        await node.op(child, "save", "work", { result: 1 });
-        await order(node);
-        const later = await node.create(keyed);
-        await node.finish(child, { state: "failed", error: "no" });
-        await node.must("POST /tasks/:id/retry", child.id, retry);
-        await node.suspend(await node.claim(), "kid");
+        const ids = await retryChild(node, retry);
         await node.restart();
-        await assertRunInTurn(node, [child.id, parent.id, later.id]);
+        await assertRunInTurn(node, ids);
+      });
+    }
+
+    for (const action of ["cancel", "delete"]) {
+      test(`keeps its turn after the ${action} of a retried child (${shards} shards)`, async () => {
+        const node = await StepNode.start(shards);
+        const [child, ...others] = await retryChild(node, { force: true });
+        assertHas(await node.task(child), { state: "ready" });
+        await node.change(action, child);
+        await assertRunInTurn(node, others);
       });
     }
   }
