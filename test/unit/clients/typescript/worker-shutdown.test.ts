@@ -62,6 +62,21 @@ test("by default stop ends within 30 s without acknowledgements, and reports the
   assert.equal(errors.at(-1)?.code, "unknown_outcome");
 });
 
+test("a task that a stopping worker has returned does not time out", async () => {
+  const work = manualHandler();
+  const timeLimitSeconds = constants.clientAbortGraceMs / 1000 + 1;
+  const worker = await start(work.handler, { manual: true, timeLimitSeconds });
+  let timeouts = 0;
+  worker.on("timedOut", () => void timeouts++);
+  server.addTask("mail", "1");
+  while (work.running === 0) await nextIteration();
+  server.holdAcks = true;
+  const stopped = worker.stop({ graceSeconds: 0 });
+  effects.advance(constants.clientAbortGraceMs + constants.clientStopAckMs);
+  await stopped;
+  assert.equal(timeouts, 0);
+});
+
 test("a stopping worker does not sit out a long reconnect backoff", async () => {
   const { worker } = await startFailing(killed);
   for (let losses = 1; losses <= 7; losses++) {
