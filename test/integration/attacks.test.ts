@@ -282,12 +282,7 @@ for (const nodes of isNightly ? [1, 3] : [1]) {
         shards: 4,
         env: { ...tokensEnv(directory.path), ...settings },
       });
-      await cluster.until("the preferred leaders", async () => {
-        const groups = await groupsOf(cluster.node("n1").url);
-        const isPreferred = ({ leaderId }: GroupStatus, shard: number) =>
-          leaderId === cluster.nodes[shard % nodes]?.id;
-        return (groups.length === 4 && groups.every(isPreferred)) || null;
-      });
+      await cluster.balanced();
     });
     after(() => cluster.stop());
 

@@ -234,6 +234,21 @@ export class Cluster {
     }
   }
 
+  /**
+   * Waits until each of a new cluster's several shards has its preferred leader. Any other leader
+   * transfers its shard after five seconds, which fails the requests in flight.
+   */
+  async balanced(): Promise<void> {
+    const isPreferred = ({ leaderId }: GroupStatus, shard: number) =>
+      leaderId === this.nodes[shard % this.nodes.length]?.id;
+    for (const node of this.nodes) {
+      await this.until("the preferred leaders", async () => {
+        const groups = await node.groups();
+        return (groups.length > 0 && groups.every(isPreferred)) || null;
+      });
+    }
+  }
+
   /** The address of each node as the others reach it, by name. */
   private async addresses(
     allocations: readonly { readonly raftPort: number }[],

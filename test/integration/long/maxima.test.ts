@@ -19,6 +19,7 @@ function useCluster(setup: ClusterSetup) {
   let cluster: Cluster;
   before(async () => {
     cluster = await Cluster.start(setup);
+    if (!setup.hashed) await cluster.balanced();
   });
   after(() => cluster.stop());
   return async () => {
