@@ -830,6 +830,24 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_task_waits_for_a_loop_that_the_handler_has_just_called(self):
+        effects, branches = [], []
+
+        async def handler(payload, context):
+            async def body(state, current):
+                await asyncio.sleep(0.02)
+                await current.step.run("work", lambda: effects.append(state))
+                return current.done(None) if state == 2 else state + 1
+
+            await asyncio.sleep(1.1)  # longer than a branch may work between two steps
+            branches.append(asyncio.create_task(context.step.loop("rounds", 0, body)))
+
+        def script():
+            self.enqueue().result(DEADLINE)
+            self.assertEqual(effects, [0, 1, 2])
+
+        self.run_with(handler, script)
+
     def test_a_failure_lets_the_other_branches_compensate(self):
         effects = []
 

@@ -286,6 +286,9 @@ class StepExecution:
             await self.opened()
         finally:
             self._entering_loops -= 1
+        # The first round gets as much time to call a step as the later ones.
+        if self._phase == "finishing" and not self._calls:
+            self._delivered_at = time.monotonic()
         step = self.log.steps.get(name)
         self.rounds[name] = (step or {}).get("rounds", 0)
         return step
@@ -381,7 +384,7 @@ class StepExecution:
             self._is_unwinding = False
         self._phase = "ended" if has_raised else "finishing"
         await self.until(is_drained)
-        if not has_raised and (self._has_open_calls() or self._has_late_steps()):
+        if not has_raised and (self.rounds or self._has_open_calls() or self._has_late_steps()):
             await self.until(self._are_branches_quiet)
             await self.until(is_drained)
         self._phase = "ended"

@@ -108,6 +108,8 @@ export class StepExecution implements StepListener {
   /** The rounds that are in progress, by the names of their loops. */
   private readonly rounds = new Map<string, number>();
   private readonly loops = new Map<string, StepPromise>();
+  /** The loops that have been called, and have not yet had a turn to call a step. */
+  private enteringLoops = 0;
   /** The failures that the handler has received, and that the server must confirm before any new step. */
   private unconfirmed: string[] = [];
   /** The cleanup steps that have failed beside other branches, so that the handler may never get their errors. */
@@ -218,7 +220,17 @@ export class StepExecution implements StepListener {
   /** Registers a loop, and returns its stored step, if any, once the steps are open. */
   async enterLoop(name: string, promise: StepPromise): Promise<StoredStep | undefined> {
     this.reserve(name);
-    await this.opened();
+    this.enteringLoops++;
+    try {
+      await this.opened();
+    } finally {
+      inNextTurn(this.link.effects.timers, () => {
+        this.enteringLoops--;
+        // The first round gets as much time to call a step as the later ones.
+        if (this.phase === "finishing") this.deliveredRealMs = realClock.monotonicMs();
+        this.changed();
+      });
+    }
     const step = this.log.get(name);
     this.rounds.set(name, step?.rounds ?? 0);
     this.loops.set(name, promise);
@@ -323,11 +335,12 @@ export class StepExecution implements StepListener {
 
   /** Whether a handler that has returned must wait for `finishBranches`. */
   get owesSteps(): boolean {
+    for (const loop of this.loops.values()) if (!StepPromise.hasLostRace(loop)) return true;
     return this.owesCalls || this.hasLateSteps;
   }
 
   get owesCalls(): boolean {
-    return this.some((call) => this.isOwed(call));
+    return this.enteringLoops > 0 || this.some((call) => this.isOwed(call));
   }
 
   /** Resolves when the work that a handler has left behind at its return is done. */
@@ -392,6 +405,7 @@ export class StepExecution implements StepListener {
   private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
     const mayCompensate = () => this.isParallel && this.phase !== "finishing";
     const mayCall = () =>
+      this.enteringLoops > 0 ||
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
       this.holdsFor(mayCompensate() ? constants.clientStepLeadMs : constants.clientStepGraceMs);
     return this.until(() => isDecided() || !(this.some(isOpen) || mayCall()));

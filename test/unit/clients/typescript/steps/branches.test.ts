@@ -267,6 +267,54 @@ describe("a handler that returns", () => {
     });
   }
 
+  for (const isFirst of [true, false]) {
+    test(`completes after a loop that it has just called (first step: ${isFirst})`, async (t) => {
+      // The loop takes a few promise reactions to call its first step.
+      for (let reactions = 0; reactions < 6; reactions++) {
+        const effects: number[] = [];
+        const { handle } = await startTask(t, async ({ step }) => {
+          if (!isFirst) await step.run("before", () => 1);
+          void step.loop("pages", 0, async (page, { step, done }) => {
+            await step.run("copy", () => effects.push(page));
+            return page === 2 ? done(null) : page + 1;
+          });
+          for (let i = 0; i < reactions; i++) await null;
+        });
+        await handle.result();
+        assert.deepEqual(effects, [0, 1, 2], `after ${reactions} reactions`);
+      }
+    });
+  }
+
+  test("lets a loop work before its first step, however late it begins", async (t) => {
+    const effects: string[] = [];
+    const { handle } = await startTask(t, async ({ step }) => {
+      await step.run("before", () => 1);
+      await setTimeout(constants.clientStepGraceMs + 1);
+      void step.loop("pages", 0, async (_, { step, done }) => {
+        await setTimeout(constants.clientStepGraceMs / 4);
+        return done(await step.run("copy", () => effects.push("copy")));
+      });
+    });
+    await handle.result();
+    assert.deepEqual(effects, ["copy"]);
+  });
+
+  test("completes after a loop that is between two steps", async (t) => {
+    const [effects, between] = [[] as string[], gate()];
+    const { handle } = await startTask(t, async ({ step }) => {
+      void step.loop("pages", 0, async (_, { step, done }) => {
+        await step.run("read", () => 1);
+        between.open();
+        await realWork();
+        return done(await step.run("copy", () => effects.push("copy")));
+      });
+      await between.opened;
+    });
+    await handle.result();
+    assert.deepEqual(effects, ["copy"]);
+  });
+
   test("waits for the rest of a Promise.all, but not for the losers of a race", async (t) => {
     const poll = () => Promise.reject(new PostponeTask("not yet", { delaySeconds: 5 }));
     const { advance, handle, client } = await startTask(t, async ({ step }) => {
