@@ -282,7 +282,7 @@ for (const nodes of isNightly ? [1, 3] : [1]) {
         shards: 4,
         env: { ...tokensEnv(directory.path), ...settings },
       });
-      await cluster.balanced();
+      await cluster.balanced(attacker);
     });
     after(() => cluster.stop());
 

@@ -135,9 +135,10 @@ export class ClusterNode {
     return this.end("SIGKILL");
   }
 
-  /** The state of the node's groups. */
-  async groups(): Promise<readonly GroupStatus[]> {
-    const response = await fetch(`${this.url}/v1/raft/status`);
+  /** The state of the node's groups. A node with tokens requires one. */
+  async groups(token?: string): Promise<readonly GroupStatus[]> {
+    const headers = token ? { authorization: `Bearer ${token}` } : {};
+    const response = await fetch(`${this.url}/v1/raft/status`, { headers });
     return ((await response.json()) as { readonly groups: readonly GroupStatus[] }).groups;
   }
 
@@ -238,12 +239,12 @@ export class Cluster {
    * Waits until each of a new cluster's several shards has its preferred leader. Any other leader
    * transfers its shard after five seconds, which fails the requests in flight.
    */
-  async balanced(): Promise<void> {
+  async balanced(token?: string): Promise<void> {
     const isPreferred = ({ leaderId }: GroupStatus, shard: number) =>
       leaderId === this.nodes[shard % this.nodes.length]?.id;
     for (const node of this.nodes) {
       await this.until("the preferred leaders", async () => {
-        const groups = await node.groups();
+        const groups = await node.groups(token);
         return (groups.length > 0 && groups.every(isPreferred)) || null;
       });
     }
