@@ -32,6 +32,12 @@ export interface Recording {
   readonly errors: readonly string[];
 }
 
+interface Leadership {
+  readonly term: number;
+  readonly leader: string;
+  readonly changes: number;
+}
+
 const shards = 4;
 const settings = {
   RAFT_HEARTBEAT_MS: "150",
@@ -61,15 +67,14 @@ export async function record(setup: Setup): Promise<Recording> {
   const faults: Fault[] = [];
   const done = new AbortController();
   const load = clients.run(urls, done.signal);
-  const leaderChanges = countLeaderChanges(cluster, done.signal);
+  const leaders: Leadership[] = [];
+  const watching = watchLeaders(cluster, leaders, done.signal);
   try {
     const dice = new Dice(seed);
     const kinds = dice.shuffle(setup.faults);
     const endMs = performance.now() + setup.seconds * 1000;
-    await sleep(calmMs);
-    for (let i = 0; i < kinds.length || performance.now() < endMs; i++) {
-      const kind = kinds[i] ?? dice.pick(kinds);
-      await begin(cluster, kind, await cluster.leader(i % shards));
+    const inject = async (kind: Fault, shard: number) => {
+      await begin(cluster, kind, await cluster.leader(shard));
       await sleep(dice.between(3_000, 5_000));
       faults.push(kind);
       healAll(cluster);
@@ -80,6 +85,14 @@ export async function record(setup: Setup): Promise<Recording> {
       }
       await Promise.all(cluster.nodes.map((node) => node.ready()));
       await sleep(calmMs);
+    };
+    await sleep(calmMs);
+    for (let i = 0; i < kinds.length || performance.now() < endMs; i++) {
+      await inject(kinds[i] ?? dice.pick(kinds), i % shards);
+    }
+    // A leader survives a cut link, and can be elected again after all nodes were killed.
+    for (let shard = 0; shard < shards; shard++) {
+      if (!leaders[shard]?.changes) await inject("isolate", shard);
     }
     done.abort();
     await load;
@@ -90,10 +103,11 @@ export async function record(setup: Setup): Promise<Recording> {
   } finally {
     done.abort();
     await cluster.stop();
-    await load;
+    await Promise.all([load, watching]);
   }
   const { errors } = recorder.history;
-  return { history: clients.history, faults, leaderChanges: await leaderChanges, errors };
+  const leaderChanges = Array.from(leaders, (shard) => shard?.changes ?? 0);
+  return { history: clients.history, faults, leaderChanges, errors };
 }
 
 /** Begins a fault of a shard's leader. The kinds are those of the chaos test. */
@@ -107,8 +121,8 @@ async function begin(cluster: Cluster, kind: Fault, leader: ClusterNode): Promis
   if (kind === "cutLink") part(cluster, leader, others[0] as ClusterNode);
 }
 
-async function countLeaderChanges(cluster: Cluster, signal: AbortSignal): Promise<number[]> {
-  const seen: { term: number; leader: string; changes: number }[] = [];
+/** Keeps `seen`, which is indexed by shard, up to date until the signal aborts. */
+async function watchLeaders(cluster: Cluster, seen: Leadership[], signal: AbortSignal) {
   const watchers = cluster.nodes.map(async (node) => {
     while (!signal.aborted) {
       for (const { shard, term, isLeader } of (await node.groups().catch(() => null)) ?? []) {
@@ -121,5 +135,4 @@ async function countLeaderChanges(cluster: Cluster, signal: AbortSignal): Promis
     }
   });
   await Promise.all(watchers);
-  return Array.from(seen, (shard) => shard?.changes ?? 0);
 }
