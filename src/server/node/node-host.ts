@@ -23,6 +23,8 @@ export interface NodeHost {
   readonly unpackBackup?: BackupUnpacker;
   /** Absent if the process is not the node's own. */
   readonly startProcessMetrics?: (metrics: Metrics) => ProcessMetrics;
+  /** Ends the process before it handles another event. Absent if the process is not the node's own. */
+  readonly abort?: (error: unknown) => void;
   /** Called just before the node listens (reserved-ports.ts). */
   readonly releasePorts?: () => Promise<void>;
 }

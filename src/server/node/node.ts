@@ -407,8 +407,9 @@ export class QueueNode implements ManagedNode {
   }
 
   /**
-   * Handles a failure of the store or the state. The disk contents are uncertain, so the node stops
-   * serving and throws asynchronously, which reaches the process's uncaught-exception handler.
+   * Handles a failure of the store or the state. The disk contents are uncertain, so the process
+   * ends before another request can read them. A node without a process of its own stops serving, and
+   * throws asynchronously.
    */
   private fatal(error: unknown): void {
     if (this.stopped) return;
@@ -418,6 +419,7 @@ export class QueueNode implements ManagedNode {
     if ((raft.enabled || rejoin) && error instanceof StorageError && error.code === "corrupt") {
       recordDamage(this.files, storage.path, error.message);
     }
+    this.host.abort?.(error);
     this.router?.drain();
     this.effects.timers.soon(() => {
       throw error;

@@ -16,6 +16,11 @@ export function createSystemHost(): NodeHost {
     createHttpEdge: (parts, node) => new HttpEdge(parts, node),
     createGrpcServer: (deps, options) => new GrpcServer(deps, options),
     startProcessMetrics,
+    // The handler of uncaught exceptions reports the error and exits.
+    abort: (error) =>
+      queueMicrotask(() => {
+        throw error;
+      }),
     unpackBackup: createBackupUnpacker((backup) => readBackupSource(files, backup)),
   };
 }
