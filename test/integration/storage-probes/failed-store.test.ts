@@ -6,7 +6,7 @@ import { program, requires } from "../../prerequisites.ts";
 import { makeDirectory, startServer } from "../process.ts";
 
 const producers = 64;
-/** Requests must arrive in the same iteration of the event loop as the failure, which takes luck. */
+/** Not every round has a request in the iteration of the event loop in which the store fails. */
 const rounds = 5;
 
 test("no request reads a failed store", requires(program("prlimit")), async (t) => {
