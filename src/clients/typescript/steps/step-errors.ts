@@ -221,7 +221,9 @@ function restore(
   for (const [key, value] of Object.entries(data.properties ?? {})) define(key, value);
   for (const [key, one] of Object.entries(data.nested ?? {})) define(key, inner(one));
   if (errors) define("errors", errors.map(inner));
-  define("name", name, false);
+  // An own name would be reported in the place of the class. A getter may need the original's fields.
+  const inherited = chainOf(error).map((one) => Object.getOwnPropertyDescriptor(one, "name"));
+  if (inherited.find(Boolean)?.value !== name) define("name", name, false);
   return error;
 }
 
