@@ -13,9 +13,9 @@ export function exceptionLines({
   const firstSeen = new Map<string, string>();
   const lines: string[] = [];
   for (const attempt of attemptHistory) {
-    const { number, step, exception: thrown } = attempt;
+    const { number, stepAttempt, exception: thrown } = attempt;
     if (thrown === undefined) continue;
-    const label = step === undefined ? `attempt ${number}` : `step ${stepOfAttempt(attempt)}`;
+    const label = stepAttempt ? `step ${stepOfAttempt(attempt)}` : `attempt ${number}`;
     const text = JSON.stringify(thrown);
     const earlier = firstSeen.get(text);
     if (earlier === undefined) {

@@ -239,7 +239,8 @@ async function runTaskErrors(session: CliSession, _: Args, flags: TaskFlags): Pr
   const { items: groups, isExact, missingShards } = await tasks.listErrors(filter);
   const rows = groups.map((group) => {
     const { fingerprint, queue, count, firstAt, lastAt, taskId, location = "" } = group;
-    const error = [group.type, group.message].filter(Boolean).join(": ");
+    const step = group.step && `step "${group.step}"`;
+    const error = [step, group.type, group.message].filter(Boolean).join(": ");
     return [fingerprint, queue, count, firstAt, lastAt, shortTaskId(taskId), error, location];
   });
   output.print({ groups, isExact, missingShards }, () =>
@@ -329,7 +330,7 @@ function attemptLines(
   { attemptHistory }: TaskDetailsRecord,
 ): readonly string[] {
   if (attemptHistory.length === 0) return [];
-  const hasSteps = attemptHistory.some(({ step }) => step !== undefined);
+  const hasSteps = attemptHistory.some(({ stepAttempt }) => stepAttempt);
   const rows = attemptHistory.map((attempt) => {
     const { number, workerId = "", startedAt, finishedAt, outcome, error = "" } = attempt;
     const step = hasSteps ? [stepOfAttempt(attempt)] : [];

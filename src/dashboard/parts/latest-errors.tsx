@@ -45,7 +45,8 @@ export function useErrorGroups(
 }
 
 export function errorTitle(group: MergedErrorGroup): string {
-  return headline(group) || "No error was reported";
+  const title = headline(group) || "No error was reported";
+  return group.step === undefined ? title : `Step "${group.step}": ${title}`;
 }
 
 /** @param counts - the tasks by state, so that empty states are not searched; omitted if unknown */

@@ -222,7 +222,7 @@ export const attemptSchema = namedObject("Attempt", {
     "How the attempt finished",
   ),
   step: Optional(apiField.string("The step with whose error the attempt finished")),
-  stepAttempt: Optional(apiField.count("Number of that step's own attempt")),
+  stepAttempt: Optional(apiField.count("Number of the step's attempt, if this entry is one")),
   error: Optional(apiField.string("The first 512 bytes of the attempt's error")),
   exception: Optional(exceptionSchema),
 });
@@ -394,6 +394,7 @@ export const taskPageSchema = namedObject(
 export const errorGroupSchema = namedObject("ErrorGroup", {
   fingerprint: apiField.string("Identifies the group; the value for the filter `errorFingerprint`"),
   queue: apiField.string("Name of the queue"),
+  step: Optional(apiField.string("The step that failed in the last occurrence")),
   type: Optional(apiField.string("The error's class")),
   message: apiField.string("The start of the last occurrence's message"),
   location: Optional(apiField.string("The innermost application frame, as `function (file:line)`")),

@@ -54,9 +54,10 @@ export class FailureReader {
     const { outcome, exceptionNumber, finishedMs } = attempt;
     if (outcome === "completed" || outcome === "canceled") return null;
     const error = outcome === "lease_expired" ? "LEASE_EXPIRED" : attempt.error;
-    if (exceptionNumber === undefined) return this.failure(block, error, finishedMs);
+    const step = attempt.step?.name;
+    if (exceptionNumber === undefined) return this.failure(block, error, finishedMs, step);
     const exception = readExceptions(this.row(exceptionsKey(block, offset))).get(exceptionNumber);
-    return this.failure(block, error, finishedMs, exception);
+    return this.failure(block, error, finishedMs, step, exception);
   }
 
   /** Returns the task's last recorded attempt, which may precede a retry. */
@@ -69,15 +70,14 @@ export class FailureReader {
     { queue }: TaskBlock,
     error: string,
     timeMs: number,
+    step = "",
     encoded?: Buffer,
   ): TaskFailure {
-    const key = `${queue.id} ${error.length} ${error}${encoded?.toString("latin1") ?? ""}`;
+    const key = `${queue.id} ${step}\n${error.length} ${error}${encoded?.toString("latin1") ?? ""}`;
     let summary = this.summaries.get(key);
     if (!summary) {
-      summary = summarizeError(queue.name, {
-        message: error,
-        ...(encoded && decodeException(encoded)),
-      });
+      const exception = { message: error, ...(encoded && decodeException(encoded)) };
+      summary = summarizeError(queue.name, exception, step);
       if (this.summaries.size === cacheSize) this.summaries.clear();
       this.summaries.set(key, summary);
     }

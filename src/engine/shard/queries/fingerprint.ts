@@ -1,5 +1,5 @@
 /**
- * Decides which errors are the same: those with the same queue, class, innermost application frame,
+ * Decides which errors are the same: those with the same queue, step, class, innermost application frame,
  * and message apart from its numbers and ids. Status codes are compared.
  */
 
@@ -12,6 +12,8 @@ const messageChars = 512;
 const frameChars = 512;
 
 export interface ErrorSummary {
+  /** The step that has failed, or "". */
+  readonly step: string;
   /** The error's class, or "". */
   readonly type: string;
   readonly message: string;
@@ -23,11 +25,21 @@ export interface ErrorSummary {
 export function summarizeError(
   queue: string,
   { type = "", message = "", stack = "" }: ExceptionCause,
+  step = "",
 ): ErrorSummary {
   const shown = message.slice(0, messageChars);
   const location = locationOf(stack);
-  const parts = Buffer.from(JSON.stringify([queue, type, location, normalize(shown)]));
-  return { type, message: shown, location, fingerprint: fnvHex(parts) };
+  const stepPattern = normalizeStep(step);
+  const parts = Buffer.from(JSON.stringify([queue, stepPattern, type, location, normalize(shown)]));
+  return { step, type, message: shown, location, fingerprint: fnvHex(parts) };
+}
+
+/** Replaces the ids in a step's name, and keeps the words around them, as in `order-7-ship` or `ship2`. */
+function normalizeStep(name: string): string {
+  return name
+    .replace(/(?:[\da-f]{4,8}-){4}[\da-f]{12}|[\w.+]+@[\w.-]+/giu, "#")
+    .replace(/^(?![a-f]+\d)[a-z]+(?=\d+$)/iu, "$& ")
+    .replace(/[a-z]*\d[a-z\d]*|\b[a-f]{8}\b/giu, "#");
 }
 
 /** The text before a status code, as in `HTTP/1.1 404`, `"statusCode": 429` or `SMTP error 550`. */

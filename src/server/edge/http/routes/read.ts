@@ -411,6 +411,7 @@ async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof erro
   const groups = found.groups.map((group) => ({
     fingerprint: group.fingerprint,
     queue: publicQueueName(call, group.queue),
+    ...(group.step !== "" && { step: group.step }),
     ...(group.type !== "" && { type: group.type }),
     message: group.message,
     ...(group.location !== "" && { location: group.location }),

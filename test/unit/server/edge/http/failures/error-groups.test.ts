@@ -193,3 +193,16 @@ test("a search for workflows waits for the tenant's earlier list", async () => {
   await product.loop.runUntil(() => search.response !== null);
   assert.equal(search.response?.status, 200);
 });
+
+test("steps are compared without their ids and rounds", () => {
+  const groupsOf = (...steps: string[]) =>
+    new Set(steps.map((step) => summarizeError("q", {}, step).fingerprint)).size;
+  const uuid = "abcdefab-89a0-80ee-abcd-426c006b162d";
+  const ids = [uuid, "ab123456", "abcdefab", "7", "ann.lee@example.org"];
+  assert.equal(groupsOf(...ids.map((id) => `ship-${id}`)), 1);
+  for (const name of ["a-7-%", "%_item_7", "%7", "%:a7f", "%.7", "% a7@example.org", "poll/7/%"]) {
+    const ship = name.replace("%", "ship");
+    assert.equal(groupsOf(ship, ship.replace("7", "81")), 1, name);
+    assert.equal(groupsOf(ship, name.replace("%", "refund")), 2, name);
+  }
+});
