@@ -150,6 +150,8 @@ class StepTest(StepCase):
         self.assertEqual(seen, [(Declined, "declined with 503", None, 503)] * 2)
         self.assertEqual((failed.task.step, failed.failure_reason), ("ship", "out_of_attempts"))
         self.assertIn("in ship", failed.exception.stack)
+        history = [(one.step, one.step_attempt) for one in failed.task.attempt_history]
+        self.assertEqual(history, [("ship", 1), ("ship", 2), ("ship", None)])
         with self.assertRaisesRegex(QuorumQError, "precondition_failed"):
             self.client.tasks.retry(handle.id)
 

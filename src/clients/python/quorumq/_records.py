@@ -40,6 +40,10 @@ class Attempt:
     outcome: str
     error: str | None
     exception: ExceptionInfo | None
+    step: str | None
+    """The step with whose error the attempt finished."""
+    step_attempt: int | None
+    """The number of the step's attempt, if this entry is one."""
 
 
 @dataclass(frozen=True)
@@ -262,6 +266,8 @@ def _parse_attempt(record: Json) -> Attempt:
         started_at=parse_time(record["startedAt"]),
         finished_at=parse_time(record["finishedAt"]),
         outcome=record["outcome"],
+        step=record.get("step"),
+        step_attempt=record.get("stepAttempt"),
         error=record.get("error"),
         exception=_exception_of(record),
     )

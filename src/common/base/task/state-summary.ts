@@ -27,9 +27,8 @@ export function stateSummary(task: TaskStanding): string {
   return detail === "" ? task.state : `${task.state} · ${detail}`;
 }
 
-/** Returns the step with which an attempt has failed, such as `"ship", attempt 2`; "" if there is none. */
+/** Describes the attempt of a step, as in `"ship", attempt 2`. Returns "" for an attempt of the handler. */
 export function stepOfAttempt(attempt: { readonly step?: string; readonly stepAttempt?: number }) {
   const { step, stepAttempt } = attempt;
-  if (step === undefined) return "";
-  return stepAttempt ? `"${step}", attempt ${stepAttempt}` : `"${step}"`;
+  return stepAttempt ? `"${step}", attempt ${stepAttempt}` : "";
 }

@@ -56,6 +56,6 @@ export const stepScopeSeparator = "/";
 /** The step with whose error an attempt has ended. */
 export interface FailedStep {
   readonly name: string;
-  /** The number of the step's own attempt; 0 if it has none, like a child. */
+  /** The number of the step's own attempt; 0 if only its error is meant, or it has no attempts. */
   readonly attempt: number;
 }

@@ -270,9 +270,9 @@ class GroupSettler {
       }
     } else if (op === settleOps.fail || op === settleOps.nack) {
       const outcome = op === settleOps.fail ? "failed" : "nacked";
-      const step = state.attachmentsOf(block, offset)?.causeOf(block, offset);
+      const cause = state.attachmentsOf(block, offset)?.causeOf(block, offset);
       const error = bytes.subarray(errorFrom, errorTo);
-      recordAttempt(state, block, offset, outcome, error, { exception, step });
+      recordAttempt(state, block, offset, outcome, error, { exception, cause });
     }
   }
 

@@ -46,17 +46,17 @@ export function readExceptions(row: Uint8Array | null | undefined): Map<number, 
 
 /**
  * Adds an exception to a row, and drops the oldest ones if it gets too large.
- * @param unusedNumber - the exception's number, unless the row has an equal one
+ * @param numberMin - the lowest number for a new exception
  * @returns the exception's number, and the new row; null if it is unchanged
  */
 export function addException(
   row: Uint8Array | undefined,
   exception: Buffer,
-  unusedNumber: number,
+  numberMin: number,
 ): { readonly number: number; readonly row: Buffer | null } {
   const before = [...readExceptions(row)];
   const at = before.findIndex(([, known]) => known.equals(exception));
-  const number = before[at]?.[0] ?? unusedNumber;
+  const number = before[at]?.[0] ?? Math.max(numberMin, ...before.map(([used]) => used + 1));
   if (at >= 0 && at === before.length - 1) return { number, row: null };
   const kept = [...before.filter((_, i) => i !== at), [number, exception] as const];
   let bytes = kept.reduce((sum, [, one]) => sum + one.length, 0);

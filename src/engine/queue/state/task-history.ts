@@ -184,30 +184,51 @@ const stepCodec = optional(recordOf<FailedStep>({ name: field.utf8, attempt: fie
 interface AttemptDetails {
   /** As `encodeException` returns it. */
   readonly exception?: Buffer | undefined;
-  readonly step?: FailedStep | null | undefined;
+  /** The step whose attempt has just failed. */
+  readonly step?: FailedStep;
+  /** The step with whose earlier error the lease ends. */
+  readonly cause?: FailedStep | null | undefined;
 }
 
-/** Records the outcome of a leased task's current attempt. One that ends with a step's error gets the step's number. */
+export function lastAttemptOf(state: State, { block, offset }: TaskPlace): StoredAttempt | null {
+  const key = attemptKeys(block, offset).at(-1);
+  const row = key === undefined ? undefined : state.readRow(key);
+  // A row that was lost with a damaged store is empty.
+  return row?.length ? readAttempt(row) : null;
+}
+
+/**
+ * Records the outcome of a leased task's current attempt, or that of a step's. The attempt of a `cause` is
+ * already recorded. If that is the last record, and of this lease, no other is added.
+ */
 export function recordAttempt(
   state: State,
   block: TaskBlock,
   offset: number,
   outcome: AttemptOutcome,
   error: Uint8Array,
-  { exception, step }: AttemptDetails = {},
+  { exception, step, cause }: AttemptDetails = {},
 ): void {
-  const written = recordedAttempts(block, offset);
+  const startedMs = block.get(col.UPDATED, offset);
+  const last = cause?.attempt ? lastAttemptOf(state, { block, offset }) : null;
+  const isSame = last?.step?.name === cause?.name && last?.step?.attempt === cause?.attempt;
+  const isUpdate = isSame && last?.startedMs === startedMs;
+  // The handler sees only a step's final error, which it may have wrapped.
+  if (isUpdate && last.outcome !== "failed") return;
+  const index = recordedAttempts(block, offset) - (isUpdate ? 1 : 0);
   const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
-  out.varint(step?.attempt || block.get(col.ATTEMPTS, offset));
-  out.u8(attemptOutcomes.indexOf(outcome));
-  out.u48(block.get(col.UPDATED, offset));
-  out.u48(state.counters.timeMs);
+  out.varint((step ?? cause)?.attempt || block.get(col.ATTEMPTS, offset));
+  out.u8(attemptOutcomes.indexOf(isUpdate ? last.outcome : outcome));
+  out.u48(startedMs);
+  out.u48(isUpdate ? last.finishedMs : state.counters.timeMs);
   out.utf8(block.workerOf(offset));
   out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
   exceptionNumberCodec.write(out, exception && recordException(state, block, offset, exception));
-  stepCodec.write(out, step ?? undefined);
-  const slot = attemptSlot + (written % constants.attemptsKept);
-  writeRow(state, { block, offset }, slot, out.finish(), written < constants.attemptsKept);
+  stepCodec.write(out, cause ? { ...cause, attempt: isUpdate ? cause.attempt : 0 } : step);
+  const slot = attemptSlot + (index % constants.attemptsKept);
+  const isNew = !isUpdate && index < constants.attemptsKept;
+  writeRow(state, { block, offset }, slot, out.finish(), isNew);
+  if (isUpdate) return;
   state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + oneAttempt);
 }
 

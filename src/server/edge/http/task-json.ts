@@ -169,7 +169,8 @@ function exceptionMember(task: TaskView, { attempts }: TaskHistoryView): string 
   if (last === undefined) return "";
   // The retry of a step and a cleanup keep the error, but not the count of attempts.
   const isStepError = task.hasSteps && last.error !== "" && task.error.startsWith(last.error);
-  const isCurrent = isStepError || (pastAttempts > 0 && last.number <= pastAttempts);
+  const isCaught = last.step !== undefined && last.outcome === "failed" && task.state !== "failed";
+  const isCurrent = isStepError || (!isCaught && pastAttempts > 0 && last.number <= pastAttempts);
   return isCurrent ? membersOf({ exception: last.exception }) : "";
 }
 

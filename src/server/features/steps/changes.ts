@@ -207,14 +207,15 @@ function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry 
     stored.startedMs ||= Math.max(timeMs - amount, 1);
     stored.dueMs = 0;
     if (steps.refuses(stored.flags)) return steps.finish(stored, entryState.canceled);
-    if (!retry.postpones) stored.count = attempt;
+    if (!retry.postpones) {
+      stored.count = attempt;
+      const outcome = attempt < maxAttempts ? "nacked" : "failed";
+      const error = decodeWith(failureCodec, failure);
+      recordFailedAttempt(state, steps, outcome, error, { step: failedStepOf(stored) });
+    }
     if (stored.count >= maxAttempts) return steps.finish(stored, entryState.failed);
     const delayMs = retry.delayMs ?? backoffMsOf(steps, retry, attempt);
     stored.dueMs = delayMs === 0 ? 0 : timeMs + delayMs;
-    if (retry.postpones) return;
-    // The next attempt replaces the step's error, and may begin under the same lease.
-    const error = decodeWith(failureCodec, failure);
-    recordFailedAttempt(state, steps, "nacked", error, failedStepOf(stored));
   });
 }
 

@@ -12,7 +12,7 @@ import { finishOutcomes } from "../../../common/base/task/steps.ts";
 import type { RetryGuard } from "../../../engine/queue/guard.ts";
 import { col, type TaskBlock, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
-import { recordAttempt } from "../../../engine/queue/state/task-history.ts";
+import { lastAttemptOf, recordAttempt } from "../../../engine/queue/state/task-history.ts";
 import { moveTask, operations } from "../../../engine/queue/transition.ts";
 import { changeFlags, namesIn, type StepChange, stepsHaveChanged } from "./change.ts";
 import { releaseStep } from "./children.ts";
@@ -37,8 +37,16 @@ import {
   isWorkAt,
   type StepEntry,
   stateOf,
+  withFlag,
 } from "./entry.ts";
-import { failureCodec, noBytes, plainFailure, recordFailure } from "./failure.ts";
+import {
+  failedStepOf,
+  failureCodec,
+  noBytes,
+  plainFailure,
+  recordFailedAttempt,
+  recordFailure,
+} from "./failure.ts";
 import { isEndingEntry, TaskSteps } from "./state.ts";
 import { hasCompensated, sendToChild } from "./watchers.ts";
 
@@ -111,11 +119,17 @@ function endCleanup(steps: TaskSteps): null {
   if (isCanceled) {
     recordAttempt(state, block, offset, "canceled", noBytes);
     state.setResult(block, offset, reason);
-  } else if (block.get(col.RESULT, offset) !== ending.link) {
-    // An attempt of the cleanup has replaced the error.
+  } else {
     const value = steps.wholeValue(ending);
     const failure = value ? decodeWith(failureCodec, value) : plainFailure("");
-    recordFailure(state, steps, "failed", failure);
+    // An attempt of the cleanup may have replaced the error, or its place at the end of the history.
+    const last = lastAttemptOf(state, steps)?.step;
+    const step = steps.find(withFlag(entryFlags.isCause));
+    const cause = step && failedStepOf(step);
+    if (block.get(col.RESULT, offset) !== ending.link)
+      recordFailure(state, steps, "failed", failure, cause);
+    else if (last && last.name !== cause?.name)
+      recordFailedAttempt(state, steps, "failed", failure, { cause });
   }
   if (!steps.some(isWorkAt)) {
     // A retry starts such a task from the top, and it may then need another cleanup.

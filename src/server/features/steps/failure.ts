@@ -15,9 +15,8 @@ import { resultKey, type State } from "../../../engine/queue/state/state.ts";
 import { readExceptions } from "../../../engine/queue/state/task-exceptions.ts";
 import {
   type AttemptOutcome,
-  attemptKeys,
   exceptionsKey,
-  readAttempt,
+  lastAttemptOf,
   recordAttempt,
 } from "../../../engine/queue/state/task-history.ts";
 import { entryKind, type StepEntry } from "./entry.ts";
@@ -52,13 +51,6 @@ export function storedResultOf(state: State, { block, offset }: TaskPlace) {
   return row ? readResultRow(asBuffer(row), reference % 256) : { result: null, error: null };
 }
 
-function lastAttemptOf(state: State, { block, offset }: TaskPlace) {
-  const key = attemptKeys(block, offset).at(-1);
-  const row = key === undefined ? undefined : state.readRow(key);
-  // A row that was lost with a damaged store is empty.
-  return row?.length ? readAttempt(row) : null;
-}
-
 /** Returns the error and the exception of a task's last attempt. */
 export function failureOfTask(state: State, task: TaskPlace): StepFailure {
   const { block, offset } = task;
@@ -77,19 +69,15 @@ export function failedStepOf({ name, kind, count }: StepEntry): FailedStep {
   return { name: decodeStepName(name), attempt: kind === entryKind.run ? count : 0 };
 }
 
-/** Adds a failure to a leased task's attempt history, unless it is the step's attempt that is last there. */
+/** Adds a failure to a leased task's attempt history. */
 export function recordFailedAttempt(
   state: State,
-  task: TaskPlace,
+  { block, offset }: TaskPlace,
   outcome: AttemptOutcome,
   { error, exception }: StepFailure,
-  step: FailedStep | null,
+  source: { readonly step: FailedStep } | { readonly cause: FailedStep | null },
 ): void {
-  const last = step && lastAttemptOf(state, task);
-  const isSame = last?.step?.name === step?.name && last?.step?.attempt === step?.attempt;
-  const { block, offset } = task;
-  if (last && isSame && last.startedMs === block.get(col.UPDATED, offset)) return;
-  const details = { exception: exception.length > 0 ? exception : undefined, step };
+  const details = { exception: exception.length > 0 ? exception : undefined, ...source };
   recordAttempt(state, block, offset, outcome, error, details);
 }
 
@@ -99,10 +87,10 @@ export function recordFailure(
   task: TaskPlace,
   outcome: AttemptOutcome,
   failure: StepFailure,
-  step: FailedStep | null = null,
+  cause: FailedStep | null,
 ): void {
   const { block, offset } = task;
-  recordFailedAttempt(state, task, outcome, failure, step);
+  recordFailedAttempt(state, task, outcome, failure, { cause });
   const group = new SettleGroupWriter();
   group.fail(block.idOf(offset, state.home), 0, 0, failure.error, null);
   storeOutcome(state, block, offset, group.finish());

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { describe, test } from "node:test";
+import { describe, type TestContext, test } from "node:test";
 import {
   defineTask,
   FailTask,
@@ -77,6 +77,117 @@ describe("sagas", () => {
     await advance("1m");
     const { attempts, attemptHistory } = await client.tasks.get(handle.id);
     assert.deepEqual([attempts, attemptHistory?.map(({ number }) => number)], [3, [1, 2, 3]]);
+  });
+
+  class HttpError extends Error {}
+  const post = () => {
+    throw new HttpError("HTTP 503");
+  };
+  const options = { maxAttempts: 2, backoffPolicy: "fixed", backoffSeconds: 60 } as const;
+  /** Its refund fails once, or always if the payload is "stuck". */
+  const order = defineTask({
+    name: "order",
+    options,
+    async handler(kind: string, { step }) {
+      try {
+        await step.run("ship", post);
+      } catch (error) {
+        await step.cleanup.run("refund", ({ attempt }) => {
+          if (kind === "stuck" || attempt === 1) post();
+        });
+        throw error;
+      }
+    },
+  });
+
+  async function failOrders(t: TestContext) {
+    const { advance, client } = await startTask(t, async () => null, { others: [order] });
+    const refunded = await client.tasks.enqueue(order, "refunded");
+    const stuck = await client.tasks.enqueue(order, "stuck");
+    await advance("1h");
+    return { client, refunded: await refunded.get(), stuck: await stuck.get() };
+  }
+
+  test("the history has each attempt of a step once, at its time", async (t) => {
+    const { refunded, stuck } = await failOrders(t);
+    const [ofRefunded, ofStuck] = [refunded, stuck].map(({ attemptHistory }) =>
+      attemptHistory?.map(
+        ({ step, stepAttempt, finishedAt }) =>
+          `${stepAttempt ? step : "-"} ${finishedAt.slice(11, 16)}`,
+      ),
+    );
+    assert.deepEqual(ofRefunded, ["ship 00:00", "ship 00:01", "refund 00:01", "- 00:02"]);
+    assert.deepEqual(ofStuck, ["ship 00:00", "ship 00:01", "refund 00:01", "refund 00:02"]);
+  });
+
+  test("a failed refund is not grouped with the orders that were refunded", async (t) => {
+    const { client, refunded, stuck } = await failOrders(t);
+    const { items } = await client.tasks.listErrors();
+    const found = items.map(async ({ step, fingerprint: errorFingerprint }) => {
+      const page = await client.tasks.list({ state: "failed", errorFingerprint });
+      return [step, page.items.map(({ id }) => id)];
+    });
+    const expected = { ship: [refunded.id], refund: [stuck.id] };
+    assert.deepEqual(Object.fromEntries(await Promise.all(found)), expected);
+  });
+
+  test("a step's error is reported with its class, although that has no name of its own", async (t) => {
+    const { refunded, stuck } = await failOrders(t);
+    assert.deepEqual([refunded.exception?.type, stuck.exception?.type], ["HttpError", "HttpError"]);
+  });
+
+  test("a failed step of a hook does not replace the task's error", async (t) => {
+    const { call } = services({ alert: always });
+    const { advance, handle, client } = await startTask(t, ({ step }) => step.run("ship", post), {
+      config: {
+        async onFailure(_, { step }) {
+          await step.run("alert", call("alert"), { maxAttempts: 1 }).catch(() => null);
+        },
+      },
+    });
+    await advance("1h");
+    const { items } = await client.tasks.listErrors();
+    const shown = [(await handle.get()).exception?.type, items[0]?.step, items[0]?.message];
+    assert.deepEqual(shown, ["HttpError", "ship", "HTTP 503"]);
+  });
+
+  test("a canceled task does not show an error that it has caught", async (t) => {
+    const { advance, handle } = await startTask(t, async ({ step }) => {
+      await step.run("lookup", post, { maxAttempts: 1 }).catch(() => null);
+      await step.sleep("pause", "1d");
+    });
+    await advance("1m");
+    await handle.cancel();
+    await advance("1m");
+    const { state, exception } = await handle.get();
+    assert.deepEqual([state, exception], ["canceled", undefined]);
+  });
+
+  test("a postponement does not replace a failed attempt in the history", async (t) => {
+    const { advance, handle } = await startTask(t, ({ step }) =>
+      step.run("ship", ({ attempt }) => {
+        throw attempt === 1
+          ? new RetryTask("down", { delaySeconds: 0 })
+          : new PostponeTask("limited", { delaySeconds: 3600 });
+      }),
+    );
+    await advance("1m");
+    assert.equal((await handle.get()).attemptHistory?.[0]?.error, "down");
+  });
+
+  test("a wrapped error stays in the history after a retry", async (t) => {
+    let runs = 0;
+    const { advance, handle, client } = await startTask(t, async ({ step }) => {
+      const { call } = services({ [`run ${++runs}`]: always });
+      await step.run("ship", call(`run ${runs}`), { maxAttempts: 1 }).catch((cause) => {
+        throw new Error(`wrapped ${runs}`, { cause });
+      });
+    });
+    await advance("1m");
+    await client.tasks.retry(handle.id);
+    await advance("1m");
+    const messages = (await handle.get()).attemptHistory?.map((one) => one.exception?.message);
+    assert.deepEqual(messages, ["wrapped 1", "wrapped 2"]);
   });
 
   test("a retry continues a compensation that has failed", async (t) => {
