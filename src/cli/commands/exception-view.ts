@@ -5,6 +5,9 @@ import type { ExceptionCause, TaskException } from "../../common/base/task/excep
 import { stepOfAttempt } from "../../common/base/task/state-summary.ts";
 import { printable } from "../terminal.ts";
 
+/** The frames of Node.js and the SDK, which depend on how the attempt was started. */
+const runtimeFrames = /\n +at .*(?:\bnode:|node_modules[\\/]quorumq|\(<anonymous>\)).*/gu;
+
 /** Returns the class, message, stack and causes of each attempt. Repeated ones are printed once. */
 export function exceptionLines({
   attemptHistory,
@@ -16,7 +19,7 @@ export function exceptionLines({
     const { number, stepAttempt, exception: thrown } = attempt;
     if (thrown === undefined) continue;
     const label = stepAttempt ? `step ${stepOfAttempt(attempt)}` : `attempt ${number}`;
-    const text = JSON.stringify(thrown);
+    const text = chainLines("", thrown).join("\n").replace(runtimeFrames, "");
     const earlier = firstSeen.get(text);
     if (earlier === undefined) {
       firstSeen.set(text, label);
