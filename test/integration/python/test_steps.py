@@ -832,6 +832,30 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_step_after_a_wait_is_retried_although_a_replay_returns_before_that_wait(self):
+        attempts, branches, begun = [], [], asyncio.Event()
+
+        async def mail(call):
+            attempts.append(call.attempt)
+            begun.set()
+            if call.attempt < 3:
+                raise RuntimeError("down")
+
+        async def handler(payload, context):
+            async def branch():
+                await context.step.sleep("pause", "300ms")
+                await context.step.run("mail", mail, backoff_policy="fixed", backoff_seconds=0.3)
+
+            branches.append(asyncio.create_task(branch()))
+            await context.step.run("quick", lambda: None)
+            await begun.wait()
+
+        def script():
+            self.enqueue().result(DEADLINE)
+            self.assertEqual(attempts, [1, 2, 3])
+
+        self.run_with(handler, script)
+
     def test_a_task_waits_for_a_loop_that_the_handler_has_just_called(self):
         effects, branches = [], []
 

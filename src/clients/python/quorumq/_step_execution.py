@@ -480,8 +480,9 @@ class StepExecution:
         return self.log.first_uncalled() is not None and not self.log.is_replayed
 
     def _is_wanted(self, call: Call) -> bool:
-        """The waits of a handler that has returned are dropped."""
-        return call.is_awaited and (self._phase != "finishing" or call.kind in ("run", "loop"))
+        """The waits of a handler that has returned are dropped, unless they have led to work."""
+        is_kept = self._phase != "finishing" or call.kind in ("run", "loop")
+        return call.is_awaited and (is_kept or self.log.precedes_uncalled_work(call))
 
     async def confirm_ending(self) -> None:
         await self.request("confirm", self._confirmation())

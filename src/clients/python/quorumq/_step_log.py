@@ -231,6 +231,13 @@ class StepLog:
                 following = step["name"]
         return following if following in self._cleanups else None
 
+    def precedes_uncalled_work(self, call: Call) -> bool:
+        """Whether a `run` or a loop has begun after an outcome, and is unfinished and uncalled."""
+        if call.step is None or not call.has_outcome or is_untaken(call.step):
+            return False
+        work = (one for one in self.steps.values() if one["state"] in ("retrying", "running"))
+        return any(o["name"] not in self.used and o.get("sequence", 0) > call.order for o in work)
+
     def first_uncalled(self) -> Json | None:
         """Returns the first step that an earlier execution has called, and this one has not."""
         while self._earlier and self._earlier[-1]["name"] in self.used:

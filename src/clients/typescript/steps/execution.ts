@@ -416,8 +416,13 @@ export class StepExecution implements StepListener {
     return this.log.firstUncalled() !== undefined && !this.log.isReplayed;
   }
 
-  /** Whether a call is work that has not lost a race, neither itself nor with its loop. */
-  private isOwed({ spec: { name, kind, promise } }: Call): boolean {
+  /**
+   * Whether a call is work that has not lost a race, neither itself nor with its loop, or an outcome that
+   * may have led an earlier execution to unfinished work.
+   */
+  private isOwed(call: Call): boolean {
+    const { name, kind, promise } = call.spec;
+    if (call.isDeliverable && this.log.precedesUncalledWork(call.step as StoredStep)) return true;
     if (kind !== "run" && kind !== "loop") return false;
     if (promise !== null && StepPromise.hasLostRace(promise)) return false;
     return ![...this.loops].some(

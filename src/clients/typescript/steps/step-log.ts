@@ -150,6 +150,14 @@ export class StepLog {
     return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 
+  /** Returns whether a `run` or a loop has begun after an outcome, and is neither finished nor called. */
+  precedesUncalledWork(outcome: StoredStep): boolean {
+    const { order } = outcome;
+    if (order === undefined || isUntaken(outcome)) return false;
+    const isOpen = ({ state }: StoredStep) => state === "retrying" || state === "running";
+    return this.some((step) => isOpen(step) && startOf(step) > order && !this.used.has(step.name));
+  }
+
   /** Returns the first step that an earlier execution called late, and this one has not called yet. */
   firstUncalled(): StoredStep | undefined {
     while (this.late.length > 0 && this.used.has(this.late.at(-1)?.name ?? "")) this.late.pop();

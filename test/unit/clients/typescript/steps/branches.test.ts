@@ -300,6 +300,23 @@ describe("a handler that returns", () => {
     assert.deepEqual(effects, ["copy"]);
   });
 
+  test("retries a step that follows a wait, although a replay returns before that wait", async (t) => {
+    const [attempts, begun] = [[] as number[], gate()];
+    const { advance, handle } = await startTask(t, async ({ step }) => {
+      void step.sleep("pause", "1s").then(() =>
+        step.run("mail", ({ attempt }) => {
+          attempts.push(attempt);
+          begun.open();
+          if (attempt < 3) throw new Error("down");
+        }),
+      );
+      await step.run("quick", () => 1);
+      await begun.opened;
+    });
+    await advance("1m");
+    assert.deepEqual([(await handle.get()).state, attempts], ["completed", [1, 2, 3]]);
+  });
+
   test("completes after a loop that is between two steps", async (t) => {
     const [effects, between] = [[] as string[], gate()];
     const { handle } = await startTask(t, async ({ step }) => {
