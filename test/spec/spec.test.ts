@@ -21,6 +21,13 @@ test("a workflow does not revive a task whose child has compensated since its ca
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("a purge by state skips a task that its own cancel has moved in a later shard", async () => {
+  for (const seed of [670657758, 670667600]) {
+    const failure = await runSeed(seed);
+    ok(!failure, failure ? await describeFailure(failure) : "");
+  }
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);
@@ -385,6 +392,24 @@ test("a child beyond `maxFailed` is purged together with its parent in a workflo
       query: { after: "0" },
     },
   ]);
+});
+
+test("a parent that fails after the retry of its child runs again, and gets no dead letter", async () => {
+  const leaseToken = "latest";
+  const send = (item: object) =>
+    request("POST /tasks/steps", {}, { items: [{ taskId: "p", leaseToken, name: "j", ...item }] });
+  for (const shards of [1, 4])
+    await check(shards, [
+      request("PUT /queues/:queue", { queue: "a" }, { maxAttempts: 1, deadLetterQueue: "c" }),
+      request("POST /tasks", {}, { queue: "a", payload: "p" }),
+      request(claimRoute, {}, {}),
+      send({ op: "invoke", task: { queue: "b", payload: "c", maxAttempts: 1 } }),
+      request(claimRoute, {}, {}),
+      request("POST /tasks/:id/nack", { id: "c" }, { leaseToken }),
+      send({ op: "finish", outcome: "failed" }),
+      request("POST /tasks/:id/retry", { id: "c" }, {}),
+      request("POST /tasks/:id/nack", { id: "p" }, { leaseToken }),
+    ]);
 });
 
 test("a canceled child reports before its own cleanup child is canceled", async () => {

@@ -184,13 +184,24 @@ export const admin: Feature = (model) => {
     cancel(model, task, force);
   }
 
-  /** The cancel of a purged parent may move its child in a later shard out of the selected states. */
+  /**
+   * http.md: a purge selects a task by its state when it reaches it. Before it reaches a later shard, the
+   * cancel of a purged task may move its descendant there, or the task that waits for that one's key.
+   */
   function stillSelected(selected: readonly Task[]): Task[] {
-    return selected.filter((task) => {
+    const isCanceledFirst = (task: Task, shard: number): boolean => {
       const [parent] = parentOf(model, task) ?? [];
-      if (!isUnfinished(task) || !parent) return true;
+      if (!isUnfinished(task) || !parent) return false;
+      return (parent.shard < shard && selected.includes(parent)) || isCanceledFirst(parent, shard);
+    };
+    return selected.filter((task) => {
       const { state = task.state } = model.shown(task) ?? {};
-      return parent.shard >= task.shard || !selected.includes(parent) || state === task.state;
+      if (state === task.state) return true;
+      const key = model.settings(task.queue).ordered ? task.fields.fairnessKey : undefined;
+      const sameKey = model.tasks.filter(
+        (one) => key !== undefined && one.queue === task.queue && one.fields.fairnessKey === key,
+      );
+      return ![task, ...sameKey].some((one) => isCanceledFirst(one, task.shard));
     });
   }
 

@@ -166,13 +166,17 @@ export function retryChildren(model: Model, parent: Task): void {
   });
 }
 
-/** Retries a task that has failed through the step of a child, unless that step is still failed. */
+/** Returns whether a task has failed through the step of a child, and that step is no longer failed. */
+export function isHealed(task: Task, reopened?: TaskStep): boolean {
+  const seen = reopened?.wasAwaited || reopened?.pinned ? reopened : undefined;
+  const cause = stepsOf(task).steps.find(({ isCause }) => isCause) ?? seen;
+  const isReopened = cause?.state === "waiting" || cause?.state === "completed";
+  return task.state === "failed" && cause?.kind === "child" && isReopened;
+}
+
 export function heal(model: Model, task: Task, reopened?: TaskStep): void {
   later(model, () => {
-    const seen = reopened?.wasAwaited || reopened?.pinned ? reopened : undefined;
-    const cause = stepsOf(task).steps.find(({ isCause }) => isCause) ?? seen;
-    const isHealed = cause?.state === "waiting" || cause?.state === "completed";
-    if (task.state === "failed" && cause?.kind === "child" && isHealed) rerun(model, [task]);
+    if (isHealed(task, reopened)) rerun(model, [task]);
   });
 }
 
