@@ -51,12 +51,21 @@ function sourcesOf({ steps, outcome }: Saw): readonly string[] {
  * A retry gives the steps that it reopens further attempts, as if they had not failed yet. A task without
  * steps starts again. Returns the events without what has been undone in that way.
  */
-function withoutReopened(events: readonly TaskEvent[], retry: Retry): TaskEvent[] {
+function withoutReopened(
+  events: readonly TaskEvent[],
+  retry: Retry,
+  children: readonly FinalTask[],
+): TaskEvent[] {
   const at = events.indexOf(retry);
-  const isReopened = (step: string) =>
-    retry.provisional.some((name) => name === step || name.startsWith(`${step}/`));
+  const isChild = (name: string) => children.some(({ job }) => job.path.endsWith(`>${name}`));
+  const isReopened = (step: string, { outcome }: Saw) =>
+    retry.provisional
+      .filter((name) => !outcome.startsWith("!child ") || isChild(name))
+      .some((name) => name === step || name.startsWith(`${step}/`));
   const isUndone = (event: TaskEvent) =>
-    event.kind === "saw" && isFailure(event) && sourcesOf(event).some(isReopened);
+    event.kind === "saw" &&
+    isFailure(event) &&
+    sourcesOf(event).some((step) => isReopened(step, event));
   const before = events.slice(0, at);
   const first = before.findIndex((event) => isUndone(event) || event.kind === "cancel");
   // No execution sees the steps of a finished round again, so all that precedes them stands.
@@ -112,7 +121,7 @@ class TaskCheck {
     const hasRunAgain =
       all.findLast(({ kind }) => kind === "retry" || kind === "start") !== this.retry;
     this.restart = hasRunAgain ? this.retry : undefined;
-    const events = this.restart ? withoutReopened(all, this.restart) : all;
+    const events = this.restart ? withoutReopened(all, this.restart, this.children) : all;
     this.events = events;
     this.attempts = events.filter((event) => event.kind === "attempt");
     const lastAttempt = (name: string) => this.attempts.findLast((one) => one.name === name);

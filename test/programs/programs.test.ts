@@ -150,6 +150,23 @@ test("a cancel does not reach a branch whose round has ended on a worker that st
   await assertAgrees(await runTrial({ ...calm, seed: 834481764, latencyMs: 10, faults, programs }));
 });
 
+test("a cleanup step that is stored after its round's checkpoint does not fail a replay", async () => {
+  const wait: Node = { kind: "wait", id: 4, signal: "a", ms: 1 };
+  const loser: Node = { kind: "try", body: wait, finally: { kind: "run", id: 5, cleanup: true } };
+  const race: Node = { kind: "race", id: 3, nodes: [loser, { kind: "run", id: 6, ms: 1 }] };
+  const pause: Node = { kind: "sleep", id: 7, ms: 50 };
+  const nodes: Node[] = [
+    { kind: "loop", id: 2, times: 1, body: race },
+    { kind: "chain", nodes: [pause, { kind: "run", id: 8 }] },
+  ];
+  const programs = [{ body: { kind: "inTurn", id: 1, nodes } as const }];
+  await assertAgrees(await runTrial({ ...calm, seed: 928943827, parks: false, programs }));
+});
+
+test("a child's failure stands if a retry reopens only the sleep that it has raced", async () => {
+  await assertAgrees(await runTrial(generateTrial(928953685)));
+});
+
 test("a loop that ends after a cancel does not poll while another branch waits", async () => {
   const undo: Node = { kind: "sleep", id: 3, ms: 8000, cleanup: true };
   const nodes: Node[] = [

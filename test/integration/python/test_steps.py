@@ -29,6 +29,7 @@ from quorumq import (
     task,
 )
 from quorumq._step_errors import error_data_of, restore_error
+from quorumq._step_log import StepLog
 
 # Every stop waits for the last claim.
 _engine._CLAIM_WAIT_SECONDS = 1
@@ -855,6 +856,15 @@ class AsyncStepTest(StepCase):
             self.assertEqual(attempts, [1, 2, 3])
 
         self.run_with(handler, script)
+
+    def test_a_replay_does_not_wait_for_a_cleanup_step_of_a_finished_round(self):
+        for name, expected in [("pages/0/release", None), ("pages/1/release", "pages/1/release")]:
+            loop = {"name": "pages", "state": "running", "sequence": 1, "rounds": 1}
+            release = {"name": name, "state": "completed", "sequence": 2, "cleanup": True}
+            log = StepLog()
+            log.load({"generation": "1", "steps": [loop, release]})
+            log.used.add("pages")
+            self.assertEqual(log.next_cleanup(), expected)
 
     def test_a_task_waits_for_a_loop_that_the_handler_has_just_called(self):
         effects, branches = [], []

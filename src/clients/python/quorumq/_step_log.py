@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import re
 import threading
 import time
 from collections.abc import Callable
@@ -23,6 +24,17 @@ def is_untaken(step: Json) -> bool:
 
 def round_prefix(loop: str, number: int) -> str:
     return f"{loop}/{number}/"
+
+
+def _waive_ended_rounds(steps: list[Json]) -> list[Json]:
+    """A step can be stored just after its round's checkpoint. A replay must not wait for it."""
+    rounds = {one["name"]: one["rounds"] for one in steps if "rounds" in one}
+
+    def has_ended(name: str) -> bool:
+        found = re.finditer(r"/([0-9]+)(?=/)", name)
+        return any(int(one[1]) < rounds.get(name[: one.start()], 0) for one in found)
+
+    return [{**o, "waived": True, "pinned": False} if has_ended(o["name"]) else o for o in steps]
 
 
 @dataclass(frozen=True)
@@ -148,6 +160,7 @@ class StepLog:
         """Takes the response to the `open`, or to a `load` from the cursor."""
         steps = response["steps"]
         if self.generation is None:
+            steps = _waive_ended_rounds(steps)
             self.generation = response["generation"]
             self.restarts = response.get("restarts", {})
             self.grace_seconds = response.get("graceMs", 0) / 1000

@@ -17,6 +17,17 @@ export function startOf({ sequence, order }: StoredStep): number {
   return sequence ?? order ?? Number.MAX_SAFE_INTEGER;
 }
 
+/** A step can be stored just after the checkpoint of its round. A replay must not wait for its call. */
+function waiveEndedRounds(steps: readonly StoredStep[]): readonly StoredStep[] {
+  if (!steps.some((step) => step.rounds)) return steps;
+  const rounds = new Map(steps.map((step) => [step.name, step.rounds]));
+  const hasEnded = ({ name }: StoredStep) =>
+    [...name.matchAll(/\/(\d+)(?=\/)/gu)].some(
+      (round) => Number(round[1]) < (rounds.get(name.slice(0, round.index)) ?? 0),
+    );
+  return steps.map((step) => (hasEnded(step) ? { ...step, waived: true, pinned: false } : step));
+}
+
 export class StepLog {
   /** Null until the steps have been opened. */
   generation: string | null = null;
@@ -87,7 +98,7 @@ export class StepLog {
 
   /** Takes the response to an `open`, or to a `load` of all steps. */
   replace(response: StepResponse): void {
-    const { steps = [] } = response;
+    const steps = waiveEndedRounds(response.steps ?? []);
     this.steps.clear();
     this.cursor = 0;
     this.generation = response.generation ?? "";
@@ -101,7 +112,7 @@ export class StepLog {
       ({ leadMs, cleanup }) => leadMs !== undefined && (cleanup || isReplayed),
     );
     this.late.sort((a, b) => startOf(b) - startOf(a));
-    this.add(response);
+    this.add({ ...response, steps });
     this.openedCursor = this.cursor;
   }
 
