@@ -28,6 +28,11 @@ test("a purge by state skips a task that its own cancel has moved in a later sha
   }
 });
 
+test("a retry that runs only the cleanup refuses a wait for good", async () => {
+  const failure = await runSeed(670658054);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

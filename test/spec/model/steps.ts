@@ -106,11 +106,12 @@ function finishCleanup(model: Model, task: Task, named?: TaskStep): Expected {
   stepsOf(task).retriedForCleanupIn = model.step;
   const own = stepsOf(task);
   own.settle();
-  reopenFailures(model, task);
   own.endOverdue(model);
   const refused = own.steps.filter((step) => isPending(step) && !step.cleanup);
   for (const step of refused)
     if (step.kind !== "child" && step.kind !== "loop") finishStep(model, step, "canceled");
+  // The cleanup is confirmed, so these refusals become final too.
+  reopenFailures(model, task);
   cancelChildren(model, refused);
   retryChildren(model, task);
   return { id: task.id };
