@@ -163,6 +163,18 @@ test("a cleanup step that is stored after its round's checkpoint does not fail a
   await assertAgrees(await runTrial({ ...calm, seed: 928943827, parks: false, programs }));
 });
 
+test("work that is stored after its round's checkpoint does not fail a canceled task", async () => {
+  const nodes: Node[] = [
+    { kind: "run", id: 3, fails: 2 },
+    { kind: "run", id: 4 },
+  ];
+  const body: Node = { kind: "loop", id: 1, times: 3, body: { kind: "race", id: 2, nodes } };
+  const faults = [{ kind: "cancel", at: 17 }] as const;
+  await assertAgrees(
+    await runTrial({ ...calm, seed: 1034390147, parks: true, faults, programs: [{ body }] }),
+  );
+});
+
 test("a child's failure stands if a retry reopens only the sleep that it has raced", async () => {
   await assertAgrees(await runTrial(generateTrial(928953685)));
 });

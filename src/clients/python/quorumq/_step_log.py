@@ -26,17 +26,6 @@ def round_prefix(loop: str, number: int) -> str:
     return f"{loop}/{number}/"
 
 
-def _waive_ended_rounds(steps: list[Json]) -> list[Json]:
-    """A step can be stored just after its round's checkpoint. A replay must not wait for it."""
-    rounds = {one["name"]: one["rounds"] for one in steps if "rounds" in one}
-
-    def has_ended(name: str) -> bool:
-        found = re.finditer(r"/([0-9]+)(?=/)", name)
-        return any(int(one[1]) < rounds.get(name[: one.start()], 0) for one in found)
-
-    return [{**o, "waived": True, "pinned": False} if has_ended(o["name"]) else o for o in steps]
-
-
 @dataclass(frozen=True)
 class Item:
     """Begins a step, or stores the outcome of an attempt."""
@@ -160,7 +149,6 @@ class StepLog:
         """Takes the response to the `open`, or to a `load` from the cursor."""
         steps = response["steps"]
         if self.generation is None:
-            steps = _waive_ended_rounds(steps)
             self.generation = response["generation"]
             self.restarts = response.get("restarts", {})
             self.grace_seconds = response.get("graceMs", 0) / 1000
@@ -179,6 +167,15 @@ class StepLog:
             self.merge(step)
             if not is_untaken(step):
                 self.cursor = max(self.cursor, step.get("order", 0))
+        if self.pinned is not None and self._is_left_over(self.pinned):
+            self.pinned = None
+
+    def _is_left_over(self, name: str) -> bool:
+        """Whether a step was stored just after its round's checkpoint. No replay calls it."""
+        return name not in self.used and any(
+            int(one[1]) < self.steps.get(name[: one.start()], {}).get("rounds", 0)
+            for one in re.finditer(r"/([0-9]+)(?=/)", name)
+        )
 
     def merge(self, step: Json) -> None:
         """An outcome whose order the server has not told follows all that are known."""
@@ -195,7 +192,8 @@ class StepLog:
     @property
     def is_replayed(self) -> bool:
         """The steps of a cleanup do not count, because they may be a hook's."""
-        return all(name in self.used or one.get("cleanup") for name, one in self.steps.items())
+        work = (name for name, one in self.steps.items() if not one.get("cleanup"))
+        return all(name in self.used or self._is_left_over(name) for name in work)
 
     @property
     def has_progressed(self) -> bool:
@@ -212,7 +210,8 @@ class StepLog:
         return self.pinned is not None and self.pinned not in self.used
 
     def _in_sequence(self) -> list[Json]:
-        return sorted(self.steps.values(), key=lambda one: one.get("sequence", math.inf))
+        steps = (one for name, one in self.steps.items() if not self._is_left_over(name))
+        return sorted(steps, key=lambda one: one.get("sequence", math.inf))
 
     def unreached_work(self) -> str | None:
         """Returns the last completed work, unless the handler has called it or what began next."""
@@ -263,7 +262,10 @@ class StepLog:
 
     def drop(self, prefix: str) -> None:
         """Forgets the steps of a loop's round."""
-        self.steps = {name: one for name, one in self.steps.items() if not name.startswith(prefix)}
+        scope = prefix.rsplit("/", 2)[0] + "/"
+        for name in [one for one in self.steps if one.startswith(scope)]:
+            if name.startswith(prefix) or self._is_left_over(name):
+                del self.steps[name]
         self.used = {name for name in self.used if not name.startswith(prefix)}
         self._earlier = [one for one in self._earlier if not one["name"].startswith(prefix)]
         if self.pinned is not None and self.pinned.startswith(prefix):

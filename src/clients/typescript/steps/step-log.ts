@@ -17,17 +17,6 @@ export function startOf({ sequence, order }: StoredStep): number {
   return sequence ?? order ?? Number.MAX_SAFE_INTEGER;
 }
 
-/** A step can be stored just after the checkpoint of its round. A replay must not wait for its call. */
-function waiveEndedRounds(steps: readonly StoredStep[]): readonly StoredStep[] {
-  if (!steps.some((step) => step.rounds)) return steps;
-  const rounds = new Map(steps.map((step) => [step.name, step.rounds]));
-  const hasEnded = ({ name }: StoredStep) =>
-    [...name.matchAll(/\/(\d+)(?=\/)/gu)].some(
-      (round) => Number(round[1]) < (rounds.get(name.slice(0, round.index)) ?? 0),
-    );
-  return steps.map((step) => (hasEnded(step) ? { ...step, waived: true, pinned: false } : step));
-}
-
 export class StepLog {
   /** Null until the steps have been opened. */
   generation: string | null = null;
@@ -93,18 +82,19 @@ export class StepLog {
 
   /** Whether the handler has called all stored steps, apart from those of a cleanup, which may be a hook's. */
   get isReplayed(): boolean {
-    return !this.some(({ name, cleanup }) => !cleanup && !this.used.has(name));
+    return !this.some(
+      ({ name, cleanup }) => !cleanup && !this.used.has(name) && !this.isLeftOver(name),
+    );
   }
 
   /** Takes the response to an `open`, or to a `load` of all steps. */
   replace(response: StepResponse): void {
-    const steps = waiveEndedRounds(response.steps ?? []);
+    const { steps = [] } = response;
     this.steps.clear();
     this.cursor = 0;
     this.generation = response.generation ?? "";
     this.restarts = response.restarts ? new Map(Object.entries(response.restarts)) : null;
     this.graceMs = response.graceMs ?? 0;
-    this.pinned = steps.find(({ pinned }) => pinned && !response.ending)?.name ?? null;
     this.cleanups = steps.filter((step) => step.cleanup && !step.waived).map(({ name }) => name);
     // A hook does not wait for the calls of a handler that is not replayed.
     const isReplayed = !response.ending?.unwound;
@@ -112,7 +102,9 @@ export class StepLog {
       ({ leadMs, cleanup }) => leadMs !== undefined && (cleanup || isReplayed),
     );
     this.late.sort((a, b) => startOf(b) - startOf(a));
-    this.add({ ...response, steps });
+    this.add(response);
+    const isPinned = ({ pinned, name }: StoredStep) => pinned && !this.isLeftOver(name);
+    this.pinned = response.ending ? null : (steps.find(isPinned)?.name ?? null);
     this.openedCursor = this.cursor;
   }
 
@@ -128,8 +120,17 @@ export class StepLog {
     }
   }
 
+  /** Returns whether a step was stored just after the checkpoint of its round, so that no replay calls it. */
+  private isLeftOver(name: string): boolean {
+    if (this.used.has(name)) return false;
+    return [...name.matchAll(/\/(\d+)(?=\/)/gu)].some(
+      (round) => Number(round[1]) < (this.steps.get(name.slice(0, round.index))?.rounds ?? 0),
+    );
+  }
+
   private inSequence(): StoredStep[] {
-    return [...this.steps.values()].sort((a, b) => startOf(a) - startOf(b));
+    const steps = [...this.steps.values()].filter(({ name }) => !this.isLeftOver(name));
+    return steps.sort((a, b) => startOf(a) - startOf(b));
   }
 
   /** Returns the last step that has completed work, unless the handler has called it or the one that began next. */
@@ -183,7 +184,10 @@ export class StepLog {
   /** Forgets the steps of a loop's round. */
   dropRound(loop: string, round: number): void {
     const prefix = roundPrefix(loop, round);
-    for (const name of this.steps.keys()) if (name.startsWith(prefix)) this.steps.delete(name);
+    for (const name of this.steps.keys()) {
+      const isEarlier = name.startsWith(loop + stepScopeSeparator) && this.isLeftOver(name);
+      if (isEarlier || name.startsWith(prefix)) this.steps.delete(name);
+    }
     for (const name of this.used) if (name.startsWith(prefix)) this.used.delete(name);
     this.late = this.late.filter(({ name }) => !name.startsWith(prefix));
     if (this.pinned?.startsWith(prefix)) this.pinned = null;
