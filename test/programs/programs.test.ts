@@ -175,6 +175,10 @@ test("work that is stored after its round's checkpoint does not fail a canceled 
   );
 });
 
+test("a race that work has won after the handler's return has the same winner in a replay", async () => {
+  await assertAgrees(await runTrial(generateTrial(961197406)));
+});
+
 test("a child's failure stands if a retry reopens only the sleep that it has raced", async () => {
   await assertAgrees(await runTrial(generateTrial(928953685)));
 });

@@ -481,8 +481,12 @@ class StepExecution:
 
     def _is_wanted(self, call: Call) -> bool:
         """The waits of a handler that has returned are dropped, unless they have led to work."""
-        is_kept = self._phase != "finishing" or call.kind in ("run", "loop")
-        return call.is_awaited and (is_kept or self.log.precedes_uncalled_work(call))
+        if self._phase != "finishing" or call.kind in ("run", "loop"):
+            return call.is_awaited
+        # Work comes first: an execution whose handler had returned received no other outcomes.
+        may_lead = self.log.precedes_uncalled_work
+        work = (one for one in self._calls if one.kind in ("run", "loop") and one.is_awaited)
+        return call.is_awaited and may_lead(call) and not any(map(may_lead, work))
 
     async def confirm_ending(self) -> None:
         await self.request("confirm", self._confirmation())

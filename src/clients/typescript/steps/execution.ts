@@ -417,12 +417,18 @@ export class StepExecution implements StepListener {
   }
 
   /**
-   * Whether a call is work that has not lost a race, neither itself nor with its loop, or an outcome that
-   * may have led an earlier execution to unfinished work.
+   * Whether a call is work, or an outcome that may have led an earlier execution to unfinished work. The
+   * outcomes of work come first, because an execution whose handler had returned received no others.
    */
   private isOwed(call: Call): boolean {
-    const { name, kind, promise } = call.spec;
-    if (call.isDeliverable && this.log.precedesUncalledWork(call.step as StoredStep)) return true;
+    const mayLead = (one: Call) =>
+      one.isDeliverable && this.log.precedesUncalledWork(one.step as StoredStep);
+    if (this.isWork(call)) return true;
+    return mayLead(call) && !this.some((other) => this.isWork(other) && mayLead(other));
+  }
+
+  /** Whether a call is work that has not lost a race, neither itself nor with its loop. */
+  private isWork({ spec: { name, kind, promise } }: Call): boolean {
     if (kind !== "run" && kind !== "loop") return false;
     if (promise !== null && StepPromise.hasLostRace(promise)) return false;
     return ![...this.loops].some(
