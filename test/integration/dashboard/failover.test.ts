@@ -1,6 +1,7 @@
 /** A page stays open on a node of a cluster while the leader, another node, is killed. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { createClient, defineTask } from "../../../src/clients/typescript/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { needsBrowser, openBrowser, openPage, press } from "./browser.ts";
 
@@ -38,4 +39,51 @@ test("the dashboard survives a failover and works through any node", needsBrowse
     await browser.close();
     await cluster.stop();
   }
+});
+
+test("a new leader groups the errors of four shards by step", needsBrowser, async (t) => {
+  const [browser, cluster] = await Promise.all([openBrowser(), Cluster.start({ shards: 4 })]);
+  const client = createClient(cluster.nodes.map(({ url }) => url));
+  t.after(async () => {
+    await Promise.all([browser.close(), client.close()]);
+    await cluster.stop();
+  });
+  // The longest name that a step can have.
+  const refund = "refund".padEnd(128, "x");
+  const post = () => {
+    throw new Error("unavailable");
+  };
+  const order = defineTask({
+    name: "order",
+    options: { maxAttempts: 1 },
+    async handler(isStuck: boolean, { step }) {
+      try {
+        await step.run("ship", post);
+      } catch (error) {
+        await step.cleanup.run(refund, isStuck ? post : () => null);
+        throw error;
+      }
+    },
+  });
+  await client.createWorker({ tasks: [order] }).start();
+  for (let i = 0; i < 24; i++) {
+    const handle = await client.tasks.enqueue(order, i < 8, { idempotencyKey: `order-${i}` });
+    await assert.rejects(handle.result(), /unavailable/u);
+  }
+  await (await cluster.leader()).kill();
+  const [{ url }] = await Promise.all([
+    cluster.leader(),
+    ...[1, 2, 3].map((shard) => cluster.leader(shard)),
+  ]);
+
+  const { items } = await client.tasks.listErrors();
+  const counts = items.map(({ step, count }) => [step, count]);
+  assert.deepEqual(counts, [
+    ["ship", 16],
+    [refund, 8],
+  ]);
+  const { page, errors } = await openPage(browser, `${url}/#/errors`);
+  for (const step of ["ship", refund])
+    await page.getByRole("heading", { name: `Step "${step}": Error: unavailable` }).waitFor();
+  assert.deepEqual(errors, []);
 });
