@@ -106,7 +106,7 @@ test("a suspect that waits for a busy worker uses no permit, and obeys a pause",
   await http.limits.set("codec", { concurrency: 1 });
   await http.queues.set("clips", { limits: ["codec"], maxCrashes: 2, backoffSeconds: 0.01 });
   const suspect = await http.tasks.enqueue("clips", "suspect");
-  await http.workers.claim({ queues: ["clips"], leaseSeconds: 1, waitSeconds: 30 });
+  await http.workers.claim({ queues: ["clips"], leaseSeconds: 600, waitSeconds: 30 });
   const long = await http.tasks.enqueue("films", "long");
   const gate = new AbortController();
   const opened = once(gate.signal, "abort").then(() => null);
@@ -118,7 +118,8 @@ test("a suspect that waits for a busy worker uses no permit, and obeys a pause",
     gate.abort();
     return worker.stop();
   });
-  await worker.start();
+  await Promise.all([new Promise((resolve) => worker.once("started", resolve)), worker.start()]);
+  await http.workers.heartbeat(suspect.id, { extendSeconds: 1 });
   await until("it is a suspect", async () => (await http.tasks.get(suspect.id)).state === "ready");
   assert.equal((await http.limits.list()).items.find(({ name }) => name === "codec")?.running, 0);
   await http.queues.pause("clips");
@@ -179,4 +180,51 @@ test("a purged task's key is free only once its handler has ended", async (t) =>
   await worker.start();
   assert.deepEqual(await finalStates([second.id]), ["completed"]);
   assert.deepEqual(events, ["first starts", "first ends", "second starts"]);
+});
+
+test("a suspect runs alone although its worker follows the leaders to other nodes", async (t) => {
+  await http.queues.set("scans", { maxCrashes: 2, backoffSeconds: 0.01 });
+  const suspect = await http.tasks.enqueue("scans", "suspect");
+  await http.workers.claim({ queues: ["scans"], leaseSeconds: 600, waitSeconds: 30 });
+  const events: string[] = [];
+  let nodeId = "";
+  /** Moves all shards away from the worker's node, several times. */
+  async function moveWorker(heartbeat: () => unknown): Promise<void> {
+    for (let i = 0; i < 4; i++) {
+      const to = nodeId === "n1" ? "n2" : "n1";
+      const transfer = (shard: number) => http.cluster.transferLeader({ shard, to });
+      // The balancer may be transferring a shard too.
+      await until("the worker moves", async () => {
+        await Promise.allSettled([0, 1, 2, 3].map(transfer));
+        await heartbeat();
+        return nodeId === to;
+      });
+    }
+  }
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["scans", "prints"],
+    async handler(task, context) {
+      const name = task.json();
+      events.push(`${name} starts`);
+      if (name === "first") {
+        await http.workers.heartbeat(suspect.id, { extendSeconds: 1 });
+        await until("it is a suspect", async () => (await suspect.get()).state === "ready");
+      } else if (name === "suspect") await http.tasks.enqueue("prints", "last");
+      if (name !== "last") await moveWorker(() => context.heartbeat());
+      events.push(`${name} ends`);
+    },
+  });
+  worker.on("connected", (event) => {
+    nodeId = event.nodeId;
+  });
+  t.after(() => worker.stop());
+  await worker.start();
+  await (await http.tasks.enqueue("prints", "first")).result();
+  await suspect.result();
+  await until("all have run", () => events.length >= 6);
+  const expected = ["first", "suspect", "last"].flatMap((name) => [
+    `${name} starts`,
+    `${name} ends`,
+  ]);
+  assert.deepEqual(events, expected);
 });

@@ -44,6 +44,7 @@ export function deliveryOf(items: readonly unknown[]): DeliveredTasks {
     count: tasks.length,
     needsSlots: false,
     needsReceipt: false,
+    isSuspect: false,
     task: (i) => receivedTaskOf(tasks[i] as ClaimedJson),
     claim: (i) => ({ id: String(tasks[i]?.id), leaseToken: Number(tasks[i]?.leaseToken) }),
   };

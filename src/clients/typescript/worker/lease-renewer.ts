@@ -121,7 +121,9 @@ export class LeaseRenewer {
     }
     const isUrgent = held.isRenewalAwaited || held.firstEndsMs < Number.POSITIVE_INFINITY;
     const delayMsMax = isUrgent ? constants.clientFirstHeartbeatMs : this.intervalMsMax;
-    held.renewAtMs = effects.clock.monotonicMs() + Math.min(held.leaseMs / 12, delayMsMax);
+    // A new stream that cannot renew the lease counts the task as running only for the grace period.
+    const delayMs = Math.min(held.leaseMs / 12, delayMsMax, constants.revocationGraceMs / 2);
+    held.renewAtMs = effects.clock.monotonicMs() + delayMs;
     this.watch();
     if (this.isPartitioned(error.code)) stream.move(error);
   }

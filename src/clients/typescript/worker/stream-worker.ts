@@ -95,6 +95,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private readonly endedOffline: Claim[] = [];
   /** Those of `unconfirmed` for which a slot is kept free, because they may be limited. */
   private readonly slotHolders = new Set<LeasedTask>();
+  /** The last task delivered, if it must run alone, which a new stream would not know. */
+  private suspect: LeasedTask | undefined;
   private running = 0;
   /** The number of handlers that were started so far. */
   private starts = 0;
@@ -415,6 +417,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (count < tasks.count) this.buffer.fill(tasks, count, nowMs);
     if (this.stopping !== null) this.buffer.release();
     this.accept(tasks, 0, count);
+    this.suspect = tasks.isSuspect && count === 1 ? this.live.get(tasks.claim(0).id) : undefined;
     this.runWaiting();
     this.scheduleRequest();
   }
@@ -951,6 +954,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (this.isReadyPending || this.stopping !== null || !this.stream.isOpen) return;
     this.announceBuffered();
     if (this.settler.isDenied || !this.buffer.isEmpty || this.stopping !== null) return;
+    if (this.suspect && (this.suspect.hasSlot || this.live.has(this.suspect.task.id))) return;
     const taken = this.takenSlots;
     const isGrpc = this.stream.protocol === "grpc";
     const prefetches = this.hasFixedBuffer;
@@ -1014,6 +1018,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     held.state = "done";
     this.live.delete(held.task.id);
     if (!held.hasSlot) this.confirmRevocation(held);
+    else if (held === this.suspect) this.limitIsolation(held);
     held.abort(reason);
     if (this.slotHolders.delete(held)) this.runWaiting();
     this.scheduleRequest();
@@ -1027,6 +1032,15 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       this.logger.warn({ ...logFieldsOf(held.task), err: reason }, `task lost: ${reason.message}`);
       this.emit("lost", { task, error: reason });
     }
+  }
+
+  /** The handler of a lost suspect may ignore its signal, and must not block the worker for good. */
+  private limitIsolation(held: LeasedTask): void {
+    const timer = this.effects.timers.after(constants.revocationGraceMs, () => {
+      if (this.suspect === held) this.suspect = undefined;
+      this.scheduleRequest();
+    });
+    timer.unref?.();
   }
 }
 

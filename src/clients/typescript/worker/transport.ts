@@ -26,6 +26,8 @@ export interface DeliveredTasks {
   readonly needsSlots: boolean;
   /** Whether `receipt` must be called before the tasks start. */
   readonly needsReceipt: boolean;
+  /** Whether the only task must run alone. */
+  readonly isSuspect: boolean;
   /** Decodes task i. @throws if it is malformed */
   task(i: number): ReceivedTask;
   /** Returns the claim of task i, even if `task` cannot decode it. */

@@ -21,6 +21,7 @@ import {
 const leaseTokenTag = varintTag(20);
 const needsSlotsTag = varintTag(65);
 const needsReceiptTag = varintTag(66);
+const isSuspectTag = varintTag(67);
 const completed = Buffer.from("COMPLETED", "latin1");
 /** Length of a task id in its string form. */
 const idBytes = 36;
@@ -34,6 +35,8 @@ export class TaskFrame {
   needsSlots = false;
   /** Whether a receipt must be sent before the tasks start. */
   needsReceipt = false;
+  /** Whether the only task must run alone, so that a later stream may request none until it ends. */
+  isSuspect = false;
   readonly leaseTokens: Float64Array;
   /** Payload of task i is buffer[payloadFrom[i]..payloadTo[i]). */
   readonly payloadFrom: Uint32Array;
@@ -79,6 +82,7 @@ export class TaskFrame {
       if (tag !== sizedTag(1)) {
         if (tag === needsSlotsTag) this.needsSlots = reader.bool();
         else if (tag === needsReceiptTag) this.needsReceipt = reader.bool();
+        else if (tag === isSuspectTag) this.isSuspect = reader.bool();
         else reader.skip(tag);
         continue;
       }

@@ -120,6 +120,7 @@ function encodeGrants(
   }
   if (needsSlots) putNumberField(writer, 65, 1);
   if (terms.needsReceipt) putNumberField(writer, 66, 1);
+  if (grants[0]?.isSuspect) putNumberField(writer, 67, 1);
   return finishFrame(writer, arm);
 }
 

@@ -70,13 +70,18 @@ export class SettleQueue {
     this.deps = deps;
   }
 
+  /** Whether frames wait to be decoded. */
+  get hasUnread(): boolean {
+    return this.deps.scheduler.hasPending(this.deps.identity.tenant, this);
+  }
+
   /**
    * Accepts a frame. Returns the ack for an empty batch; other frames are acknowledged later.
    * @throws DecodeError if the frame is malformed; none of its items is then settled
    */
   receive(frame: SettleFrame): Buffer | null {
     if (frame.kind === "result_batch") return this.receiveBatch(frame);
-    if (this.deps.scheduler.hasPending(this.deps.identity.tenant, this)) {
+    if (this.hasUnread) {
       // Preserve the order: an earlier batch is still being decoded.
       this.deps.core.received(frame);
       const batch = this.deps.newBatch();

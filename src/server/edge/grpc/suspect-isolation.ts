@@ -11,6 +11,9 @@
  * - running: the worker has the suspect.
  *
  * In both phases the stream claims nothing else.
+ *
+ * A worker that reconnects announces its tasks with heartbeats. If one is a suspect, only the worker
+ * knows that, and sends no Ready (`TaskBatch.is_suspect`). codeQ's clients do neither.
  */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
@@ -19,6 +22,8 @@ import { StreamLeases } from "./stream-leases.ts";
 
 export interface IsolationDeps extends Pick<Effects, "clock" | "timers"> {
   readonly held: StreamLeases;
+  /** Returns whether settles or heartbeats have arrived that are not decoded yet. */
+  hasUnread(): boolean;
   /** Called when the stream may be able to claim. */
   resume(): void;
 }
@@ -33,8 +38,11 @@ const tickMsMax = 1000;
 
 export class SuspectIsolation {
   private readonly deps: IsolationDeps;
-  /** Leases that ended while their handler may still be running. They expire in wall clock time. */
-  private readonly revoked = new StreamLeases();
+  /**
+   * Leases whose handler may be running, although the stream does not hold them: they have ended, or
+   * are only announced. They expire in wall clock time.
+   */
+  private readonly unheld = new StreamLeases();
   private phase: Phase | null = null;
   private timer: TimerHandle | null = null;
   private isCheckDue = false;
@@ -81,8 +89,8 @@ export class SuspectIsolation {
     if (phase?.kind !== "emptying" || (this.hasMissed && !this.isCheckDue)) return null;
     const { clock, held } = this.deps;
     const isOverdue = clock.monotonicMs() - phase.sinceMs >= constants.suspectWaitMs;
-    const leavesSuspects =
-      !isOverdue && (held.hasLeaseAt(this.queueMs) || this.revoked.hasLeaseAt(clock.wallMs()));
+    const isBusy = held.hasLeaseAt(this.queueMs) || this.unheld.hasLeaseAt(clock.wallMs());
+    const leavesSuspects = !isOverdue && (isBusy || this.deps.hasUnread());
     if (leavesSuspects && !this.isCheckDue) return null;
     this.isCheckDue = false;
     this.hasMissed = false;
@@ -90,19 +98,23 @@ export class SuspectIsolation {
     return { ...request, shard, queues: [queue], waitMs: 0, leavesSuspects };
   }
 
-  /** Ends a held lease, which keeps the stream busy until `confirm` or the end of the grace period. */
+  /** Ends a held lease, whose handler may still be running. */
   revoke(id: Uint8Array): void {
-    const { clock, held } = this.deps;
-    const token = held.token(id, 0);
-    if (token === 0) return;
-    held.delete(id, 0);
-    const nowMs = clock.wallMs();
-    this.revoked.set(id, 0, { token, untilMs: nowMs + constants.revocationGraceMs, nowMs });
+    const token = this.deps.held.token(id, 0);
+    this.deps.held.delete(id, 0);
+    this.presumeRunning(id, token);
   }
 
-  /** Records that the worker has settled a lost lease. Token 0 matches any lease of the task. */
+  /** Records a pending or failed heartbeat. The lease of an earlier stream is held only once renewed. */
+  announce(id: Uint8Array, token: number): void {
+    const hasRoom = this.unheld.size <= constants.clientHeldTasks;
+    if (hasRoom && token !== this.deps.held.token(id, 0)) this.presumeRunning(id, token);
+  }
+
+  /** Records that a lease was settled, or is held from now on. Token 0 matches any lease of the task. */
   confirm(id: Uint8Array, token: number): void {
-    if (token === 0 || token === this.revoked.token(id, 0)) this.revoked.delete(id, 0);
+    if (this.unheld.size === 0) return;
+    if (token === 0 || token === this.unheld.token(id, 0)) this.unheld.delete(id, 0);
   }
 
   /** Advances if possible. Call it whenever a lease of the stream has ended. */
@@ -111,7 +123,7 @@ export class SuspectIsolation {
     if (phase === null) return;
     if (phase.kind === "running") {
       if (deps.held.endMs(phase.id, 0) > this.queueMs) return;
-      if (this.revoked.endMs(phase.id, 0) > deps.clock.wallMs()) return;
+      if (this.unheld.endMs(phase.id, 0) > deps.clock.wallMs()) return;
       this.stop();
     }
     deps.resume();
@@ -126,6 +138,13 @@ export class SuspectIsolation {
 
   private get queueMs(): number {
     return this.deps.clock.monotonicMs() + this.queueOffsetMs;
+  }
+
+  /** Keeps the stream busy until `confirm` or the end of the grace period. */
+  private presumeRunning(id: Uint8Array, token: number): void {
+    if (token === 0) return;
+    const nowMs = this.deps.clock.wallMs();
+    this.unheld.set(id, 0, { token, untilMs: nowMs + constants.revocationGraceMs, nowMs });
   }
 
   private enter(phase: Phase): void {

@@ -111,7 +111,8 @@ export class WorkerHandler {
     const release = (tasks: readonly UnstartedTask[]) => this.release(tasks);
     this.initialLeases = new InitialLeases({ clock, router, held: this.held, newBatch, release });
     const resume = () => this.flowChanged();
-    this.isolation = new SuspectIsolation({ clock, timers, held: this.held, resume });
+    const hasUnread = () => this.settles?.hasUnread === true;
+    this.isolation = new SuspectIsolation({ clock, timers, held: this.held, hasUnread, resume });
     this.core = new StreamCore("worker", deps, context);
     this.core.start((event) => this.greet(event as WorkerHello), {
       handle: (event) => this.handle(event),
@@ -214,7 +215,10 @@ export class WorkerHandler {
         const { router } = this.deps;
         return router.settleBatch(this.tenant, this.workerId, undefined, identity.queues);
       },
-      heartbeat: (id, token, extendMs) => this.initialLeases.onHeartbeat(id, token, extendMs),
+      heartbeat: (id, token, extendMs) => {
+        this.isolation.announce(id, token);
+        return this.initialLeases.onHeartbeat(id, token, extendMs);
+      },
       settled: (frame, results, part) => this.updateLeases(frame, results, part),
       acknowledged: (frames, sinceMs) => {
         core.acknowledged(frames, sinceMs);
@@ -469,7 +473,8 @@ export class WorkerHandler {
       const from = frame.idFrom[i] as number;
       if (!parseTaskIdAscii(frame.buffer, from, frame.idTo[i] as number, this.scratch)) continue;
       const token = frame.leaseTokens[i] as number;
-      if (isGone && isSettle) this.isolation.confirm(this.scratch, token);
+      if (isSettle || code === 0) this.isolation.confirm(this.scratch, token);
+      else if (!isGone) this.isolation.announce(this.scratch, token);
       // A response about an earlier lease of the task does not end the current one.
       if ((isGone || isSettle) && token !== 0 && token !== this.held.token(this.scratch, 0))
         continue;

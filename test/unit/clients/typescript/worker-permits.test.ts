@@ -1,7 +1,7 @@
 /** The worker's part in limits: it confirms revoked leases, and keeps slots for limited tasks. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { manualHandler, results, server, start } from "./worker-harness.ts";
+import { effects, manualHandler, nextIteration, results, server, start } from "./worker-harness.ts";
 
 const abandoned = () => server.settlesOf("abandon").map((one) => [one.task_id, one.lease_token]);
 const asked = () => server.readys.map(({ count, free_slots }) => [count, free_slots]);
@@ -107,4 +107,25 @@ test("a new stream releases the fixed buffer, which it could not recall", async 
   await server.until(() => released().length === 1);
   assert.deepEqual(released(), [wireTask(2).id]);
   manual.open();
+});
+
+test("a lost suspect that ignores its signal runs alone, but only for the grace period", async () => {
+  const manual = manualHandler();
+  await start(manual.handler, { manual: true });
+  await server.until(() => server.readys.length === 1);
+  server.sendToWorkers({ task_batch: { tasks: [wireTask(1)], is_suspect: true } });
+  while (manual.running < 1) await nextIteration();
+  server.sendToWorkers({ cancel: { task_id: wireTask(1).id, lease_token: 4096 } });
+  while (manual.aborted.length < 1) await nextIteration();
+  // A Ready would arrive before another worker has connected.
+  const other = await start(manual.handler, { concurrency: 1 });
+  await server.until(() => server.readys.length >= 2);
+  await other.stop();
+  assert.equal(server.readys[1].count, 1);
+  effects.advance(10_000);
+  await server.until(() => server.readys.length === 3);
+  assert.deepEqual(
+    server.readys.map(({ count }) => count),
+    [10, 1, 9],
+  );
 });

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { encodeReady } from "../../../../../src/common/api/protobuf/ready-coder.ts";
+import { encodeHeartbeat } from "../../../../../src/common/api/protobuf/settle-coder.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { QueueError } from "../../../../../src/common/base/errors.ts";
 import { formatTaskId } from "../../../../../src/common/base/task/id.ts";
@@ -96,6 +97,53 @@ test("a canceled task keeps a suspect away until the grace period ends", async (
 test("a task that never ends does not starve a suspect", async () => {
   const stream = await busyAtSuspect();
   on.advance(constants.suspectWaitMs);
+  assert.equal(await next(stream), 2);
+  stream.cancel();
+});
+
+/** Continues task 1 on a new stream, whose heartbeat fails, and whose Ready meets the suspect. */
+async function reconnectedAtSuspect() {
+  (await busyAtSuspect()).cancel();
+  const stream = await worker(on, { followLeader: true });
+  on.router.failWith = new QueueError("no_leader", "an election is under way");
+  await heartbeat(stream);
+  stream.send(ready());
+  // The suspect would arrive before the last of these acks.
+  for (let i = 0; i < 4; i++) await heartbeat(stream);
+  on.router.failWith = null;
+  assert.equal(on.router.readyCount, 2);
+  return stream;
+}
+
+async function heartbeat(stream: Stream): Promise<void> {
+  stream.send(encodeHeartbeat(idOf(1), 1, { extendSeconds: 600 }));
+  assert.equal(await next(stream), "heartbeat_ack");
+}
+
+test("a suspect waits for a task of an earlier stream, even before its lease is renewed", async () => {
+  const stream = await reconnectedAtSuspect();
+  await settle(stream, 1);
+  assert.equal(await next(stream), 2);
+  stream.cancel();
+});
+
+test("a task whose heartbeats end keeps a suspect away only for the grace period", async () => {
+  const stream = await reconnectedAtSuspect();
+  on.advance(constants.revocationGraceMs);
+  assert.equal(await next(stream), 2);
+  stream.cancel();
+});
+
+test("a Ready that overtakes the heartbeats of a new stream gets no suspect", async (t) => {
+  (await busyAtSuspect()).cancel();
+  const stream = await worker(on, { followLeader: true });
+  const backlog = t.mock.method(on.router.scheduler, "hasPending", () => true);
+  const { claimsMade } = on.router;
+  stream.send(ready());
+  await until(() => on.router.claimsMade >= claimsMade + 2, "it checks for the suspect");
+  for (let i = 0; i < 2; i++) await heartbeat(stream);
+  backlog.mock.restore();
+  await settle(stream, 1);
   assert.equal(await next(stream), 2);
   stream.cancel();
 });
