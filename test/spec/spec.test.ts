@@ -507,3 +507,24 @@ test("a queue whose costly task waits for one limit leaves the permits of its ot
     ...["b1", "b2", "b3", "b4", "b5", "b6"].flatMap(served),
   ]);
 });
+
+test("of two equally slow overrides, the one that ends first applies", async () => {
+  const override = (rule: object) =>
+    request("PUT /limits/:name/keys/:fairnessKey", { name: "m", fairnessKey: "x" }, rule);
+  const tasks = ["t1", "t2", "t3"].map((payload) => ({ queue: "a", payload, fairnessKey: "x" }));
+  for (const forSeconds of [0.2, 5]) {
+    await check(1, [
+      request("PUT /limits/:name", { name: "m" }, { keyRate: 2 }),
+      request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+      request("POST /tasks/bulk", {}, { tasks }),
+      override({ rate: 2, forSeconds: 1 }),
+      override({ rate: 4, periodSeconds: 2, forSeconds }),
+      request(claimRoute, {}, {}),
+    ]);
+  }
+});
+
+test("maxFailed removes tasks that finished at once in the order of the list", async () => {
+  const failure = await runSeed(876532689);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});

@@ -109,7 +109,7 @@ export class Trial {
       const call = { params, body, response: response.body } as Call<never, never>;
       checkResponse(route, response, handler?.(call) as Expected);
       // The request may have created the first object that a feature watches.
-      if (model.watched.size === 0) await this.watch();
+      await this.watch();
     }
     this.compare();
     for (const { fields } of interrupted) await this.request({ route: claimRoute, body: fields });
@@ -147,17 +147,18 @@ export class Trial {
   private async observe(): Promise<void> {
     const { model, product } = this;
     model.observe(product.loop.now, await product.listTasks());
+    model.watched.clear();
     await this.watch();
   }
 
   private async watch(): Promise<void> {
-    this.model.watched.clear();
     const { model, product } = this;
-    for (const route of model.rules.flatMap((rules) => rules.watches?.() ?? [])) {
-      const exchange = product.send({ route });
+    for (const [name, request] of model.rules.flatMap((rules) => rules.watches?.() ?? [])) {
+      if (model.watched.has(name)) continue;
+      const exchange = product.send(request);
       await product.loop.runInstant();
-      if (!exchange.response) throw new Difference("response", `${route} does not respond`);
-      model.watched.set(route, exchange.response.body);
+      if (!exchange.response) throw new Difference("response", `${request.route} does not respond`);
+      model.watched.set(name, exchange.response.body);
     }
   }
 

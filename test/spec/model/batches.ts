@@ -224,7 +224,7 @@ export const batches: Feature = (model) => {
 
     futureTasks: () => [...all.values()].flatMap(({ futureTasks }) => futureTasks),
 
-    watches: () => (all.size > 0 ? listRoute : undefined),
+    watches: () => (all.size > 0 ? [[listRoute, { route: listRoute }]] : []),
 
     rejects({ batchId }) {
       if (batchId === undefined) return undefined;

@@ -2,7 +2,7 @@
  * The state that all features share, and the interface through which each adds its rules. The model
  * is naive on purpose: it has no indexes, and recomputes everything by looking at every task.
  */
-import type { ListedTask } from "../protocol.ts";
+import type { ApiRequest, ListedTask } from "../protocol.ts";
 import type {
   Cause,
   Ending,
@@ -116,8 +116,8 @@ interface Rules {
   isKeyDueElsewhere?(task: Task): boolean;
   /** Checks that a task may be delivered as it was, before its state changes. @throws Difference */
   checkDelivery?(task: Task, delivery: Delivery, choice: Choice): void;
-  /** Returns a GET route whose response the feature needs in `Model.watched`, in every step. */
-  watches?(): string | undefined;
+  /** Returns the reads whose responses the feature needs in `Model.watched`, in every step. */
+  watches?(): readonly (readonly [name: string, request: ApiRequest])[];
   /** Compares the feature's state with the product's, at the end of a step. @throws Difference */
   check?(): void;
 }
@@ -169,7 +169,7 @@ export class Model {
   readonly queues = new Map<string, QueueSettings>();
   /** The product's tasks at the end of this step. */
   listed: readonly ListedTask[] = [];
-  /** By route: the product's response at the end of this step; see `Rules.watches`. */
+  /** By name: the product's response at the end of this step; see `Rules.watches`. */
   readonly watched = new Map<string, object>();
   private moves = 0;
 

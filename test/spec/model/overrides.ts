@@ -1,4 +1,5 @@
 /** limits.md, "Overrides": the rule of one key of a limit. */
+import { isDeepStrictEqual } from "node:util";
 import type { Model } from "./model.ts";
 import type { LimitRule } from "./rates.ts";
 import { toMs } from "./task.ts";
@@ -9,7 +10,8 @@ const perSecond = ({ rate = Number.POSITIVE_INFINITY, periodSeconds = 1 }: Limit
 export class Overrides {
   private readonly model: Model;
   private lasting: LimitRule = {};
-  private readonly temporary: { readonly rule: LimitRule; readonly until: number }[] = [];
+  /** In the order in which they end. */
+  private temporary: { readonly rule: LimitRule; readonly until: number }[] = [];
 
   constructor(model: Model) {
     this.model = model;
@@ -17,8 +19,17 @@ export class Overrides {
 
   /** An override changes only the fields that it names. */
   add({ forSeconds, ...rule }: LimitRule & { readonly forSeconds?: number }): void {
-    if (forSeconds) this.temporary.push({ rule, until: this.model.now + toMs(forSeconds) });
+    if (forSeconds) this.addTemporary(rule, this.model.now + toMs(forSeconds));
     else this.lasting = { ...this.lasting, ...rule };
+  }
+
+  /** The same rule again extends the earlier override. */
+  private addTemporary(rule: LimitRule, end: number): void {
+    const same = this.temporary.find((one) => isDeepStrictEqual(one.rule, rule));
+    this.temporary = this.temporary
+      .filter((one) => one !== same)
+      .concat({ rule, until: Math.max(end, same?.until ?? 0) })
+      .sort((a, b) => a.until - b.until);
   }
 
   /** Returns the rule that applies now. @param perKey - the limit's rule for all keys */

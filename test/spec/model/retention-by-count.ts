@@ -7,10 +7,15 @@ import { isFinished, type Task } from "./task.ts";
 /** How long after its creation a task with an idempotency key is exempt, in ms. */
 const retryMs = 600_000;
 
+const sectionOf = ({ state }: Task) => (state === "completed" ? "completed" : "failed");
 const shareSection = (a: Task, b: Task) =>
-  a.queue === b.queue &&
-  a.shard === b.shard &&
-  (a.state === "completed") === (b.state === "completed");
+  a.queue === b.queue && a.shard === b.shard && sectionOf(a) === sectionOf(b);
+
+const listRequest = (queue: string, section: string) =>
+  [
+    `${section} tasks of ${queue}`,
+    { route: "GET /queues/:queue/tasks", params: { queue }, query: { section, limit: "1000" } },
+  ] as const;
 
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
@@ -33,15 +38,16 @@ export const retentionByCount: Feature = (model) => {
 
   const isKept = (task: Task) => model.rules.some((rules) => rules.keeps?.(task));
 
-  /** Of the tasks that finished at once, the product chooses the oldest. */
+  /** Returns the position of a task in the product's list of its section; -1 if it is gone. */
+  function rank(task: Task): number {
+    const [name] = listRequest(task.queue, sectionOf(task));
+    const { tasks = [] } = (model.watched.get(name) ?? {}) as { tasks?: { id: string }[] };
+    return tasks.findIndex(({ id }) => id === task.id);
+  }
+
+  /** Of the tasks that finished at once, the product's list shows which is the oldest. */
   function displaceOldest(): void {
     const counted = model.tasks.filter((task) => isFinished(task) && !displaced.has(task));
-    const isExempt = (task: Task) =>
-      isKept(task) ||
-      task.origin === "unique" ||
-      retriedUntil(task) !== null ||
-      neededUntil(task) > 0;
-    const rank = (task: Task) => (model.shown(task) ? 2 - Number(isExempt(task)) : 0);
     counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
     for (const [i, task] of counted.entries()) {
       if (!model.settings(task.queue).singleShard) continue;
@@ -51,6 +57,11 @@ export const retentionByCount: Feature = (model) => {
   }
 
   return {
+    watches: () =>
+      [...model.queues]
+        .filter(([, one]) => one.singleShard && (one.maxCompleted || one.maxFailed))
+        .flatMap(([queue]) => [listRequest(queue, "completed"), listRequest(queue, "failed")]),
+
     moved(task) {
       parents.delete(task);
       if (isFinished(task) && maxFor(task) === 0) displaced.add(task);
