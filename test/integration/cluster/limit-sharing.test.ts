@@ -11,6 +11,7 @@ afterEach(() => cluster.stop());
 
 test("queues with workers on different nodes share a limit across four shards", async () => {
   cluster = await Cluster.start({ shards: 4 });
+  await cluster.balanced();
   const http = httpClient(cluster.nodes.map(({ url }) => url));
   await http.limits.set("api", { rate: 8, periodSeconds: 2 });
   const starts: string[] = [];
