@@ -508,7 +508,7 @@ test("a queue whose costly task waits for one limit leaves the permits of its ot
   ]);
 });
 
-test("of two equally slow overrides, the one that ends first applies", async () => {
+test("of two equally slow overrides, the smaller burst applies", async () => {
   const override = (rule: object) =>
     request("PUT /limits/:name/keys/:fairnessKey", { name: "m", fairnessKey: "x" }, rule);
   const tasks = ["t1", "t2", "t3"].map((payload) => ({ queue: "a", payload, fairnessKey: "x" }));

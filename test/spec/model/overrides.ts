@@ -1,17 +1,16 @@
 /** limits.md, "Overrides": the rule of one key of a limit. */
-import { isDeepStrictEqual } from "node:util";
 import type { Model } from "./model.ts";
 import type { LimitRule } from "./rates.ts";
 import { toMs } from "./task.ts";
 
 const perSecond = ({ rate = Number.POSITIVE_INFINITY, periodSeconds = 1 }: LimitRule) =>
   rate / periodSeconds;
+const burstOf = ({ rate = 0, burst = rate }: LimitRule) => burst;
 
 export class Overrides {
   private readonly model: Model;
   private lasting: LimitRule = {};
-  /** In the order in which they end. */
-  private temporary: { readonly rule: LimitRule; readonly until: number }[] = [];
+  private readonly temporary: { readonly rule: LimitRule; readonly until: number }[] = [];
 
   constructor(model: Model) {
     this.model = model;
@@ -19,17 +18,8 @@ export class Overrides {
 
   /** An override changes only the fields that it names. */
   add({ forSeconds, ...rule }: LimitRule & { readonly forSeconds?: number }): void {
-    if (forSeconds) this.addTemporary(rule, this.model.now + toMs(forSeconds));
+    if (forSeconds) this.temporary.push({ rule, until: this.model.now + toMs(forSeconds) });
     else this.lasting = { ...this.lasting, ...rule };
-  }
-
-  /** The same rule again extends the earlier override. */
-  private addTemporary(rule: LimitRule, end: number): void {
-    const same = this.temporary.find((one) => isDeepStrictEqual(one.rule, rule));
-    this.temporary = this.temporary
-      .filter((one) => one !== same)
-      .concat({ rule, until: Math.max(end, same?.until ?? 0) })
-      .sort((a, b) => a.until - b.until);
   }
 
   /** Returns the rule that applies now. @param perKey - the limit's rule for all keys */
@@ -40,6 +30,8 @@ export class Overrides {
     const [slowest] = active
       .filter(({ rule }) => rule.rate !== undefined)
       .map(({ rule }) => ({ ...base, ...rule }))
+      .sort((a, b) => (a.periodSeconds ?? 1) - (b.periodSeconds ?? 1))
+      .sort((a, b) => burstOf(a) - burstOf(b))
       .sort((a, b) => perSecond(a) - perSecond(b));
     const isKept = counts.length === 0 || this.lasting.concurrency === 0;
     return { ...(slowest ?? base), concurrency: isKept ? base.concurrency : Math.min(...counts) };

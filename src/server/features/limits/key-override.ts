@@ -2,7 +2,7 @@
  * The overrides of one key: a permanent one, and temporary ones that stack on it. Each changes only
  * the fields that it names.
  */
-import type { LimitRule } from "../../../common/base/limit-rules.ts";
+import { type LimitRule, permitsOf } from "../../../common/base/limit-rules.ts";
 
 /** Serialized as JSON. */
 export interface OverrideLayer {
@@ -49,6 +49,13 @@ export function withoutExpired(override: KeyOverride, nowMs: number): KeyOverrid
   return stack(layersOf(override).filter(({ untilMs }) => untilMs === 0 || untilMs > nowMs));
 }
 
+/** Compares two rates by their average, then by their burst, then by their period. */
+function isSlower(a: LimitRule, b: LimitRule): boolean {
+  const speedOf = ({ rate = 0, periodSeconds = 1 }: LimitRule) => rate / periodSeconds;
+  const byPeriod = (a.periodSeconds ?? 1) - (b.periodSeconds ?? 1);
+  return (speedOf(a) - speedOf(b) || permitsOf(a) - permitsOf(b) || byPeriod) < 0;
+}
+
 /**
  * Returns the fields that the override sets now. Temporary layers take precedence over the permanent
  * one, except that they cannot lift its pause. Among them, the lowest concurrency and the slowest
@@ -57,15 +64,14 @@ export function withoutExpired(override: KeyOverride, nowMs: number): KeyOverrid
 export function overriddenFields(override: KeyOverride, perKey: LimitRule = {}): LimitRule {
   const layers = layersOf(override);
   const permanent = layers.find(({ untilMs }) => untilMs === 0)?.rule ?? {};
-  const period = permanent.periodSeconds ?? perKey.periodSeconds ?? 1;
-  const speedOf = ({ rate = Number.POSITIVE_INFINITY, periodSeconds = period }: LimitRule) =>
-    rate / periodSeconds;
-  let slowest: LimitRule = {};
+  const applied = (rule: LimitRule) => ({ ...perKey, ...permanent, ...rule });
+  let slowest: LimitRule | null = null;
   let lowest = permanent.concurrency === 0 ? 0 : Number.POSITIVE_INFINITY;
   for (const { rule, untilMs } of layers) {
     if (untilMs === 0) continue;
-    if (speedOf(rule) < speedOf(slowest)) slowest = rule;
     lowest = Math.min(lowest, rule.concurrency ?? lowest);
+    if (rule.rate === undefined) continue;
+    if (slowest === null || isSlower(applied(rule), applied(slowest))) slowest = rule;
   }
   return { ...permanent, ...slowest, ...(Number.isFinite(lowest) && { concurrency: lowest }) };
 }
