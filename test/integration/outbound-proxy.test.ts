@@ -32,6 +32,8 @@ const receiver = createServer((request, response) => {
   request.resume();
   response.end();
 });
+const handshakeErrors: string[] = [];
+receiver.on("tlsClientError", ({ message }) => handshakeErrors.push(message));
 let proxy: ForwardProxy;
 let env: Env;
 let server: Server;
@@ -56,6 +58,7 @@ before(async () => {
     AWS_ACCESS_KEY_ID: "S3RVER",
     AWS_SECRET_ACCESS_KEY: "S3RVER",
     QUORUMQ_DEV: "true",
+    QUORUMQ_LOG_LEVEL: "debug",
   };
   server = await startServer(join(directory.path, "data"), env);
 });
@@ -76,7 +79,10 @@ test("a webhook is delivered through the proxy, unless its address is private", 
   await http.tasks.cancel(id);
   const deadline = performance.now() + 60_000;
   while (calls.length === 0) {
-    assert.ok(performance.now() < deadline, `calls: ${calls}; proxy: ${proxy.requests}`);
+    if (performance.now() > deadline) {
+      const seen = { proxy: proxy.requests, handshakeErrors };
+      assert.fail(`${JSON.stringify(seen)}\n${server.output.stdout}`);
+    }
     await delay(100);
   }
   assert.deepEqual(new Set(calls), new Set(["93.184.216.34/public"]));
