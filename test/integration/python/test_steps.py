@@ -182,7 +182,8 @@ class StepTest(StepCase):
 
         self.work(handler)
         self.assertIn(
-            "does not reach the step 'refund'", str(self.failure_of(self.enqueue(**AT_ONCE)))
+            "does not reach the step 'refund' again, which has already completed",
+            str(self.failure_of(self.enqueue(**AT_ONCE))),
         )
         self.assertEqual(trail, ["refund"])
 

@@ -756,8 +756,10 @@ class StepExecution:
         return self.log.is_pin_unreached and self.violation is None
 
     def _fail_for_skipping(self, name: str) -> FailTask:
+        is_completed = self.log.steps.get(name, {}).get("state") == "completed"
+        progress = "completed" if is_completed else "begun"
         return self.fail(
-            f"the handler does not reach the step {name!r} of its last attempt. "
+            f"the handler does not reach the step {name!r} again, which has already {progress}. "
             "An error outside a step has changed its path: move the code that can fail into "
             "step.run. If the code has changed and no work was undone, retry the task with force"
         )

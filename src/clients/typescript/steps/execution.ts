@@ -887,8 +887,9 @@ export class StepExecution implements StepListener {
     const cause =
       "An error outside a step has changed its path: move the code that can fail into step.run";
     const advice = "If the code has changed and no work was undone, retry the task with force";
+    const progress = this.log.get(name)?.state === "completed" ? "completed" : "begun";
     return this.fail(
-      `the handler does not reach the step "${name}" of its last attempt. ${cause}. ${advice}`,
+      `the handler does not reach the step "${name}" again, which has already ${progress}. ${cause}. ${advice}`,
     );
   }
 

@@ -212,7 +212,10 @@ describe("sagas", () => {
       }
     });
     await advance("1m");
-    await assert.rejects(handle.result(), /does not reach the step "refund"/u);
+    await assert.rejects(
+      handle.result(),
+      /does not reach the step "refund" again, which has already completed/u,
+    );
     assert.deepEqual(effects, ["refund", "lookup"]);
   });
 });
