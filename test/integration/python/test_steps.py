@@ -781,6 +781,75 @@ class AsyncStepTest(StepCase):
         asyncio.run(main())
         self.assertEqual(errors, [])
 
+    def test_a_call_that_is_not_awaited_fails_the_task_until_the_code_is_corrected(self):
+        effects, forgotten = [], []
+
+        async def handler(names, context):
+            for name in names:
+                if name in forgotten:
+                    context.step.run(name, lambda name=name: effects.append(name))
+                else:
+                    await context.step.run(name, lambda name=name: effects.append(name))
+
+        def script():
+            for names, index in ((["ship"], 0), (["charge", "ship"], 0), (["charge", "ship"], 1)):
+                effects[:], forgotten[:] = [], [names[index]]
+                error = self.failure_of(handle := self.enqueue(names))
+                self.assertIn(f"run({names[index]!r}) has not run", str(error))
+                self.assertEqual(effects, names[:index])
+                forgotten.clear()
+                self.client.tasks.retry(handle.id)
+                handle.result(DEADLINE)
+                self.assertEqual(effects, names)
+
+        with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
+            self.run_with(handler, script)
+
+    def test_a_refund_that_is_not_awaited_fails_a_canceled_task(self):
+        effects, corrected = [], threading.Event()
+
+        async def handler(_, context):
+            step = context.step
+            try:
+                await step.run("charge", lambda: effects.append("charge"))
+                await step.wait_for("approved")
+            except Exception:
+                if corrected.is_set():
+                    await step.cleanup.run("refund", lambda: effects.append("refund"))
+                else:
+                    step.cleanup.run("refund", lambda: effects.append("refund"))
+                await step.cleanup.run("release", lambda: effects.append("release"))
+                raise
+
+        def script():
+            self.suspended(handle := self.enqueue())
+            handle.cancel()
+            self.assertIn("run('refund') has not run", str(self.failure_of(handle)))
+            self.assertEqual((handle.get().state, effects), ("failed", ["charge", "release"]))
+            corrected.set()
+            self.client.tasks.retry(handle.id)
+            self.failure_of(handle)
+            self.assertEqual(effects, ["charge", "release", "refund"])
+
+        with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
+            self.run_with(handler, script)
+
+    def test_a_call_may_be_awaited_later_or_canceled_before_it_starts(self):
+        async def handler(_, context):
+            step = context.step
+            asyncio.create_task(step.sleep("canceled", 1)).cancel()
+            step.sleep("closed", 1).close()
+            with suppress(FailTask):
+                for call in [step.run("a", lambda: throw(FailTask("no"))), step.run("b", list)]:
+                    await call
+            return [await call for call in [step.run("c", lambda: 1), step.run("d", lambda: 2)]]
+
+        def script():
+            self.assertEqual(self.enqueue().result(DEADLINE), [1, 2])
+
+        with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
+            self.run_with(handler, script)
+
     def test_a_branch_does_not_continue_after_its_round_on_a_worker_that_stops(self):
         effects, branches, workers = [], [], []
 

@@ -19,9 +19,11 @@ import logging
 import math
 import re
 import time
+import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import cache
+from inspect import CORO_CREATED, getcoroutinestate
 from itertools import dropwhile
 from typing import Any, Literal, Protocol
 
@@ -161,6 +163,8 @@ class StepExecution:
         """Creates what every call raises once the execution is over."""
         self.rounds: dict[str, int] = {}
         """The rounds that are in progress, by the names of their loops."""
+        self.new_coroutines: list[tuple[Coroutine[Any, Any, Any], str, bool]] = []
+        """The latest calls of an async handler, each with its text and whether it is a cleanup."""
         self._open_fields = {"failureHook": True} if has_failure_hook else {}
         # `finishing`: the handler has returned. Its calls still begin, and its work goes on to its
         # end. `probing`: see `probe_branches`. `ended`: no call begins.
@@ -327,9 +331,10 @@ class StepExecution:
         await self.until(lambda: self._departure is None and self.violation is not None)
         raise self.fail("")
 
-    def fail(self, reason: str) -> FailTask:
+    def fail(self, reason: str, *, is_cleanup: bool = False) -> FailTask:
         """Makes the task fail permanently when its handler ends. Returns the error to raise."""
-        self.violation = self.violation or with_origin(FailTask(reason), Origin())
+        if self.violation is None:
+            self.violation = with_origin(FailTask(reason), Origin(is_cleanup=is_cleanup))
         self.changed()
         return with_origin(FailTask(str(self.violation)), Origin())
 
@@ -349,6 +354,7 @@ class StepExecution:
         briefly for the steps in progress, which the next attempt would repeat. `cause` is the step
         whose error it has raised.
         """
+        self._check_awaited(has_raised=has_raised)
         if not self._is_started:
             await self.branches.react()
         if not self._is_started:
@@ -546,6 +552,20 @@ class StepExecution:
         if self.closed_with is not None:
             raise self.closed_with()
 
+    def _check_awaited(self, *, has_raised: bool = False) -> None:
+        """Fails the task if the handler has discarded a new coroutine without starting it.
+
+        Each is checked once, because an error can end a handler that has kept one for later.
+        """
+        while self.new_coroutines:
+            coroutine, text, is_cleanup = self.new_coroutines.pop()
+            is_unstarted = getcoroutinestate(coroutine) == CORO_CREATED
+            kept = weakref.ref(coroutine)
+            del coroutine
+            if is_unstarted and kept() is None and (is_cleanup or not has_raised):
+                reason = f"the step call {text} has not run, because it is not awaited"
+                self.fail(reason, is_cleanup=is_cleanup)
+
     def _enter(self, call: Call) -> None:
         self._check_open()
         if call.rounds is None:
@@ -631,6 +651,7 @@ class StepExecution:
             timer.cancel()
 
     async def _advance(self) -> None:
+        self._check_awaited()
         if self._parked is not None:
             return self._advance_parked()
         self._watch_attempts()

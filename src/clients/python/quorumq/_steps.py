@@ -1,9 +1,11 @@
 """`context.step`. The blocking and the asyncio interface are layers over the same coroutines."""
 
+import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Generic, overload
+from functools import wraps
+from typing import Any, Generic, cast, overload
 
 from typing_extensions import TypeVar, Unpack
 
@@ -14,6 +16,23 @@ from ._records import Batch
 from ._step_calls import Child, LoopResult, Signal, StepCalls, StepContext, T
 
 S = TypeVar("S")
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def _must_be_awaited(method: _Method) -> _Method:
+    """Fails the task if its handler discards the coroutine, of which Python only warns."""
+
+    @wraps(method)
+    def call(self: "AsyncSteps | _ChildHandle", /, *args: Any, **options: Any) -> Any:
+        coroutine = method(self, *args, **options)
+        name = repr(args[0]) if args and isinstance(args[0], str) else ""
+        text = f"{method.__name__}({name})"
+        self._calls.execution.new_coroutines.append((coroutine, text, self._calls.is_cleanup))
+        return coroutine
+
+    if hasattr(inspect, "markcoroutinefunction"):  # Python 3.12
+        inspect.markcoroutinefunction(call)
+    return cast(_Method, call)
 
 
 @dataclass(frozen=True)
@@ -67,10 +86,12 @@ class ChildTask(_ChildHandle, Generic[R]):
 class AsyncChildTask(_ChildHandle, Generic[R]):
     """Like ChildTask, for an async handler."""
 
+    @_must_be_awaited
     async def result(self) -> R:
         value: R = await self._calls.join_child(self._child)
         return value
 
+    @_must_be_awaited
     async def cancel(self) -> None:
         await self._calls.cancel_child(self._child)
 
@@ -237,7 +258,10 @@ class Steps:
 
 
 class AsyncSteps:
-    """Like Steps, for an async handler. A step's function may return an awaitable."""
+    """Like Steps, for an async handler. A step's function may return an awaitable.
+
+    Discarding a call instead of awaiting it fails the task permanently.
+    """
 
     def __init__(self, calls: StepCalls) -> None:
         self._calls = calls
@@ -274,6 +298,7 @@ class AsyncSteps:
         result: type[T],
         **options: Unpack[RunOptions],
     ) -> T: ...
+    @_must_be_awaited
     async def run(
         self,
         name: str,
@@ -285,12 +310,15 @@ class AsyncSteps:
         value: T = await self._calls.run(name, function, result, options)
         return value
 
+    @_must_be_awaited
     async def sleep(self, name: str, duration: StepDuration) -> None:
         await self._calls.sleep(name, duration)
 
+    @_must_be_awaited
     async def sleep_until(self, name: str, until: datetime) -> None:
         await self._calls.sleep_until(name, until)
 
+    @_must_be_awaited
     async def wait_for(
         self,
         name: str,
@@ -301,6 +329,7 @@ class AsyncSteps:
     ) -> Signal[T] | None:
         return await self._calls.wait_for(name, timeout, payload, signal)
 
+    @_must_be_awaited
     async def wait_for_batch(
         self, name: str, batch_id: str, *, timeout: StepDuration | None = None
     ) -> Batch | None:
@@ -326,6 +355,7 @@ class AsyncSteps:
         timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> Any: ...
+    @_must_be_awaited
     async def invoke(
         self,
         task: str | TaskDefinition[Any, Any],
@@ -358,6 +388,7 @@ class AsyncSteps:
         timeout: StepDuration | None = None,
         **options: Unpack[EnqueueOptions],
     ) -> AsyncChildTask[Any]: ...
+    @_must_be_awaited
     async def start_child(
         self,
         task: str | TaskDefinition[Any, Any],
@@ -370,6 +401,7 @@ class AsyncSteps:
         child = await self._calls.child(task, payload, name, timeout, options)
         return AsyncChildTask(self._calls, child, await self._calls.start_child(child))
 
+    @_must_be_awaited
     async def loop(
         self, name: str, state: S, body: Callable[[S, AsyncRound], Awaitable[S | LoopResult[T]]]
     ) -> T:
