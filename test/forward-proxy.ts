@@ -17,6 +17,8 @@ export interface ForwardProxyOptions {
 export class ForwardProxy {
   /** The method and target of every request, such as `CONNECT example.com:443`. */
   readonly requests: string[] = [];
+  /** The errors of the connections to the local server. */
+  readonly errors: string[] = [];
   /** If set, tunnels get this status, or for 0 no response. */
   tunnelStatus: number | null = null;
   port = 0;
@@ -65,6 +67,7 @@ export class ForwardProxy {
     if (status === 0) return;
     if (status !== null) return void socket.end(`HTTP/1.1 ${status} Refused\r\n\r\n`);
     const onward = connect(this.options.tunnelPort ?? 0, "127.0.0.1");
+    onward.on("error", ({ message }) => this.errors.push(message));
     this.sockets.add(onward.on("error", () => socket.destroy()));
     socket.write("HTTP/1.1 200 Connection established\r\n\r\n");
     socket.pipe(onward).pipe(socket);

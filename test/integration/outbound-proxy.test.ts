@@ -80,7 +80,7 @@ test("a webhook is delivered through the proxy, unless its address is private", 
   const deadline = performance.now() + 60_000;
   while (calls.length === 0) {
     if (performance.now() > deadline) {
-      const seen = { proxy: proxy.requests, handshakeErrors };
+      const seen = { requests: proxy.requests, errors: proxy.errors, handshakeErrors };
       assert.fail(`${JSON.stringify(seen)}\n${server.output.stdout}`);
     }
     await delay(100);
