@@ -805,7 +805,7 @@ class AsyncStepTest(StepCase):
         with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
             self.run_with(handler, script)
 
-    def test_a_refund_that_is_not_awaited_fails_a_canceled_task(self):
+    def test_a_refund_that_is_not_awaited_fails_the_task(self):
         effects, corrected = [], threading.Event()
 
         async def handler(_, context):
@@ -813,26 +813,41 @@ class AsyncStepTest(StepCase):
             try:
                 await step.run("charge", lambda: effects.append("charge"))
                 await step.wait_for("approved")
+                await step.run("ship", lambda: throw(FailTask("sold out")))
             except Exception:
                 if corrected.is_set():
                     await step.cleanup.run("refund", lambda: effects.append("refund"))
                 else:
+                    step.run("notify", list)
                     step.cleanup.run("refund", lambda: effects.append("refund"))
                 await step.cleanup.run("release", lambda: effects.append("release"))
                 raise
 
-        def script():
-            self.suspended(handle := self.enqueue())
-            handle.cancel()
-            self.assertIn("run('refund') has not run", str(self.failure_of(handle)))
-            self.assertEqual((handle.get().state, effects), ("failed", ["charge", "release"]))
-            corrected.set()
-            self.client.tasks.retry(handle.id)
-            self.failure_of(handle)
-            self.assertEqual(effects, ["charge", "release", "refund"])
+        async def hook(*_):
+            pass
 
-        with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
-            self.run_with(handler, script)
+        def script():
+            for how in ("cancel", "fail"):
+                with self.subTest(how, hooks=bool(hooks)):
+                    effects.clear()
+                    corrected.clear()
+                    self.suspended(handle := self.enqueue())
+                    handle.cancel() if how == "cancel" else handle.signal("approved")
+                    self.assertIn("run('refund') has not run", str(self.failure_of(handle)))
+                    self.assertEqual(handle.get().state, "failed")
+                    self.assertEqual(effects, ["charge", "release"])
+                    corrected.set()
+                    if hooks and how == "fail":
+                        with self.assertRaisesRegex(QuorumQError, "already acted on the failure"):
+                            self.client.tasks.retry(handle.id)
+                        continue
+                    self.client.tasks.retry(handle.id)
+                    self.failure_of(handle)
+                    self.assertEqual(effects, ["charge", "release", "refund"])
+
+        for hooks in ({}, {"on_cancel": hook, "on_failure": hook}):
+            with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
+                self.run_with(handler, script, **hooks)
 
     def test_a_call_may_be_awaited_later_or_canceled_before_it_starts(self):
         async def handler(_, context):
@@ -842,7 +857,13 @@ class AsyncStepTest(StepCase):
             with suppress(FailTask):
                 for call in [step.run("a", lambda: throw(FailTask("no"))), step.run("b", list)]:
                     await call
-            return [await call for call in [step.run("c", lambda: 1), step.run("d", lambda: 2)]]
+            with suppress(OSError):
+                await asyncio.gather(step.run("dropped", list), throw(OSError()))
+            calls = []
+            calls.extend(map(step.run, "cd", [lambda: 1, lambda: 2]))
+            results = [await call for call in calls]
+            calls.append(step.cleanup.run("unneeded", list))
+            return results
 
         def script():
             self.assertEqual(self.enqueue().result(DEADLINE), [1, 2])

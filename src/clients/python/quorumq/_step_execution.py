@@ -163,8 +163,8 @@ class StepExecution:
         """Creates what every call raises once the execution is over."""
         self.rounds: dict[str, int] = {}
         """The rounds that are in progress, by the names of their loops."""
-        self.new_coroutines: list[tuple[Coroutine[Any, Any, Any], str, bool]] = []
-        """The latest calls of an async handler, each with its text and whether it is a cleanup."""
+        self.discarded: list[tuple[Coroutine[Any, Any, Any], str, bool]] = []
+        """The calls that seem to lack `await`, each with its text and whether it is a cleanup."""
         self._open_fields = {"failureHook": True} if has_failure_hook else {}
         # `finishing`: the handler has returned. Its calls still begin, and its work goes on to its
         # end. `probing`: see `probe_branches`. `ended`: no call begins.
@@ -331,10 +331,9 @@ class StepExecution:
         await self.until(lambda: self._departure is None and self.violation is not None)
         raise self.fail("")
 
-    def fail(self, reason: str, *, is_cleanup: bool = False) -> FailTask:
+    def fail(self, reason: str) -> FailTask:
         """Makes the task fail permanently when its handler ends. Returns the error to raise."""
-        if self.violation is None:
-            self.violation = with_origin(FailTask(reason), Origin(is_cleanup=is_cleanup))
+        self.violation = self.violation or with_origin(FailTask(reason), Origin())
         self.changed()
         return with_origin(FailTask(str(self.violation)), Origin())
 
@@ -354,7 +353,7 @@ class StepExecution:
         briefly for the steps in progress, which the next attempt would repeat. `cause` is the step
         whose error it has raised.
         """
-        self._check_awaited(has_raised=has_raised)
+        self._check_awaited()
         if not self._is_started:
             await self.branches.react()
         if not self._is_started:
@@ -552,19 +551,19 @@ class StepExecution:
         if self.closed_with is not None:
             raise self.closed_with()
 
-    def _check_awaited(self, *, has_raised: bool = False) -> None:
-        """Fails the task if the handler has discarded a new coroutine without starting it.
-
-        Each is checked once, because an error can end a handler that has kept one for later.
-        """
-        while self.new_coroutines:
-            coroutine, text, is_cleanup = self.new_coroutines.pop()
+    def _check_awaited(self) -> None:
+        while self.discarded:
+            coroutine, text, is_cleanup = self.discarded.pop(0)
             is_unstarted = getcoroutinestate(coroutine) == CORO_CREATED
+            # A built-in has no frame, so `calls.extend(map(step.run, ...))` only seems to discard.
             kept = weakref.ref(coroutine)
             del coroutine
-            if is_unstarted and kept() is None and (is_cleanup or not has_raised):
-                reason = f"the step call {text} has not run, because it is not awaited"
-                self.fail(reason, is_cleanup=is_cleanup)
+            if is_unstarted and kept() is None:
+                error = FailTask(f"the step call {text} has not run, because it is not awaited")
+                self.fail(str(error))
+                if is_cleanup:
+                    self.violation = with_origin(error, Origin(is_cleanup=True))
+                    self.owes_cleanup = True
 
     def _enter(self, call: Call) -> None:
         self._check_open()

@@ -1,10 +1,13 @@
 """`context.step`. The blocking and the asyncio interface are layers over the same coroutines."""
 
+import dis
 import inspect
+import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from datetime import datetime
 from functools import wraps
+from types import FrameType
 from typing import Any, Generic, cast, overload
 
 from typing_extensions import TypeVar, Unpack
@@ -19,15 +22,22 @@ S = TypeVar("S")
 _Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
+def _discards_value(frame: FrameType) -> bool:
+    """Whether the call that a frame is making is a statement of its own."""
+    following = (dis.opname[one] for one in frame.f_code.co_code[frame.f_lasti + 2 :: 2])
+    return next((name for name in following if name != "CACHE"), None) == "POP_TOP"
+
+
 def _must_be_awaited(method: _Method) -> _Method:
     """Fails the task if its handler discards the coroutine, of which Python only warns."""
 
     @wraps(method)
     def call(self: "AsyncSteps | _ChildHandle", /, *args: Any, **options: Any) -> Any:
         coroutine = method(self, *args, **options)
-        name = repr(args[0]) if args and isinstance(args[0], str) else ""
-        text = f"{method.__name__}({name})"
-        self._calls.execution.new_coroutines.append((coroutine, text, self._calls.is_cleanup))
+        if _discards_value(sys._getframe(1)):
+            name = repr(args[0]) if args and isinstance(args[0], str) else ""
+            text = f"{method.__name__}({name})"
+            self._calls.execution.discarded.append((coroutine, text, self._calls.is_cleanup))
         return coroutine
 
     if hasattr(inspect, "markcoroutinefunction"):  # Python 3.12
@@ -260,7 +270,7 @@ class Steps:
 class AsyncSteps:
     """Like Steps, for an async handler. A step's function may return an awaitable.
 
-    Discarding a call instead of awaiting it fails the task permanently.
+    A call that stands alone, without `await`, fails the task permanently.
     """
 
     def __init__(self, calls: StepCalls) -> None:
