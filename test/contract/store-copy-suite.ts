@@ -58,7 +58,9 @@ export function storeCopySuite(name: string, createHarness: () => Promise<StoreC
           write(round);
           if (round % 100 === 0) {
             commit.betweenWrites(() => {
-              copies.push({ copy: harness.copier.copy(harness.live), durable });
+              const copy = harness.copier.copy(harness.live);
+              copies.push({ copy, durable });
+              return copy.captured;
             });
           }
           if (round % 7 === 0) await commit.drain();

@@ -28,6 +28,7 @@ export interface GroupCommitDeps {
 }
 
 type Done = () => void;
+type Work = () => unknown;
 type State = "idle" | "starting" | "writing" | "failed";
 
 export class GroupCommit {
@@ -38,7 +39,9 @@ export class GroupCommit {
   /** The callbacks of the next batch, and an empty array to reuse for the one after it. */
   #waiting: Done[] = [];
   #spare: Done[] = [];
-  #between: (() => void)[] = [];
+  #between: Work[] = [];
+  /** Resolves when the work that runs between writes has ended. */
+  #work: Promise<void> | undefined;
   /** Resolves after the callback of the background batch in flight. Never rejects. */
   #background: Promise<void> | undefined;
   /** The reject functions of pending drains; at most a few, at shutdown. */
@@ -98,10 +101,10 @@ export class GroupCommit {
 
   /**
    * Runs `work` while no write is in flight, so that it can read the store's files consistently. It
-   * never runs after a failure.
+   * never runs after a failure. If it returns a promise, which must not reject, writes wait for that.
    */
-  betweenWrites(work: () => void): void {
-    if (this.#state === "idle" && !this.#background) work();
+  betweenWrites(work: Work): void {
+    if (this.#state === "idle" && !this.#background && !this.#work) this.#run(work);
     else this.add(fillNothing, () => this.#between.push(work));
   }
 
@@ -120,6 +123,14 @@ export class GroupCommit {
     });
   }
 
+  #run(work: Work): void {
+    const result = work();
+    if (!(result instanceof Promise)) return;
+    this.#work = result.then(() => {
+      this.#work = undefined;
+    });
+  }
+
   #take(fill: (batch: KvBatch) => void, done: Done): void {
     const { length } = this.#waiting;
     assert(length < constants.groupCommitCallers, "callers of one batch", length);
@@ -135,6 +146,7 @@ export class GroupCommit {
     if (this.#state === "failed") return;
     this.#state = "writing";
     try {
+      if (this.#work) await this.#work;
       while (this.#forming !== undefined) {
         const batch = this.#forming;
         const callers = this.#waiting;
@@ -145,7 +157,10 @@ export class GroupCommit {
         callers.length = 0;
         this.#spare = callers;
         if (this.#between.length > 0) await this.#background;
-        for (const work of this.#between.splice(0)) if (!this.#hasFailed()) work();
+        for (const work of this.#between.splice(0)) {
+          if (!this.#hasFailed()) this.#run(work);
+          if (this.#work) await this.#work;
+        }
       }
       if (!this.#hasFailed()) this.#state = "idle";
     } catch (error) {

@@ -1,5 +1,6 @@
 /** A store's journal file: appended to while the store is open, and replayed when it is opened. */
 
+import { constants } from "../../common/base/constants/index.ts";
 import type { Random } from "../../common/base/effects.ts";
 import { ScratchBuffer } from "../../common/base/scratch-buffer.ts";
 import { type Files, replaceFileSync, type SlotFileHandle } from "./files.ts";
@@ -18,12 +19,15 @@ import {
 import { type Kv, type KvBatch, StorageError } from "./kv.ts";
 
 export interface JournalOptions {
-  /** The file size. */
+  /** The file size, at most `constants.journalBytes`. */
   readonly bytes: number;
   readonly random: Random;
   /** null: every write and sync runs in the thread pool. */
   readonly inline: InlineWrites | null;
 }
+
+/** Never written, so it occupies no memory. Clearing a new buffer would block the event loop. */
+const zeros = new ArrayBuffer(constants.journalBytes);
 
 /** The whole journal of the store at `path`; empty if the store has none. @throws StorageError io */
 export function journalBytes(files: Files, path: string): Buffer {
@@ -84,7 +88,7 @@ export class Journal {
   constructor(files: Files, path: string, store: Kv, options: JournalOptions) {
     const file = `${path}/${journalName}`;
     if (!files.existsSync(file) || files.sizeSync(file) !== options.bytes) {
-      replaceFileSync(files, path, journalName, Buffer.alloc(options.bytes));
+      replaceFileSync(files, path, journalName, Buffer.from(zeros, 0, options.bytes));
     } else {
       // The last process may have exited before the directory entry was durable.
       files.syncDirectorySync(path);
@@ -155,7 +159,7 @@ export class Journal {
     const { bytes } = this.#options;
     let at = 0;
     for (const { offset, end } of [...live, { offset: bytes, end: bytes }]) {
-      if (offset > at) await this.#file.write(at, Buffer.alloc(offset - at));
+      if (offset > at) await this.#file.write(at, Buffer.from(zeros, 0, offset - at));
       at = end;
     }
   }

@@ -17,6 +17,8 @@ export interface StoreFile {
 
 /** A point-in-time copy of a store, unaffected by later writes. */
 export interface StoreCopy {
+  /** If set, no batch may be written to the store until it resolves. Never rejects. */
+  readonly captured?: Promise<unknown>;
   readonly files: readonly StoreFile[];
   /**
    * Reads up to `size` bytes of a file at offset `at`.
@@ -41,7 +43,7 @@ export interface StoreInstall {
 export interface StoreCopier {
   /**
    * Copies the store at `path`. No write may be in flight.
-   * @throws StorageError io
+   * @throws StorageError io, or the system's error if a file cannot be opened
    */
   copy(path: string): StoreCopy;
   /** Starts a new store at `path`, removing anything there. @throws StorageError io */

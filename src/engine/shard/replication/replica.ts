@@ -195,8 +195,9 @@ export class Replica implements GroupReceiver {
           const close = () => this.copies.delete(copy) && copy.close();
           this.copies.add(copy);
           resolve({ files: copy.files, read: copy.read.bind(copy), close });
+          return copy.captured;
         } catch (error) {
-          reject(error);
+          return reject(error);
         }
       });
     });

@@ -152,7 +152,10 @@ export class SnapshotSender {
     };
     this.transfer = transfer;
     this.resetTimeout(transfer, constants.snapshotIdleMs);
-    commit.betweenWrites(() => this.offer(transfer));
+    commit.betweenWrites(() => {
+      this.offer(transfer);
+      return transfer.copy?.captured;
+    });
     return true;
   }
 

@@ -13,7 +13,6 @@ import {
 } from "node:fs";
 import { assert } from "../../../common/base/assert.ts";
 import type { Files } from "../files.ts";
-import { journalBytes } from "../journal.ts";
 import { journalName } from "../journal-format.ts";
 import { StorageError } from "../kv.ts";
 import {
@@ -77,22 +76,40 @@ function isUnchanged(files: Files, path: string, found: StoreFiles): boolean {
 }
 
 /** Reads the files that are modified in place, which a link would not preserve. */
-function readMutableFiles(
-  files: Files,
-  path: string,
-  found: StoreFiles,
-): ReadonlyMap<string, Buffer> {
-  const contents = new Map([
-    [found.manifest, found.manifestBytes],
-    ["CURRENT", Buffer.from(`${found.manifest}\n`)],
-  ]);
-  const journal = journalBytes(files, path);
-  return journal.length === 0 ? contents : contents.set(journalName, journal);
+function readMutableFiles(files: Files, path: string, found: StoreFiles): MutableFile[] {
+  const small = {
+    [found.manifest]: found.manifestBytes,
+    CURRENT: Buffer.from(`${found.manifest}\n`),
+  };
+  const mutable = Object.entries(small).map(
+    ([name, data]): MutableFile => ({ name, bytes: data.length, contents: Promise.resolve(data) }),
+  );
+  const journal = `${path}/${journalName}`;
+  if (!files.existsSync(journal)) return mutable;
+  // Filling this much new memory can take tens of milliseconds, so the thread pool does it.
+  const out = Buffer.allocUnsafe(files.sizeSync(journal));
+  const fd = openSync(journal, "r");
+  const contents = readExactly(fd, journalName, 0, out).finally(() => closeSync(fd));
+  return [...mutable, { name: journalName, bytes: out.length, contents }];
+}
+
+function readExactly(fd: number, name: string, at: number, out: Buffer): Promise<Buffer> {
+  return new Promise((resolve, reject) => {
+    readFd(fd, out, 0, out.length, at, (error, count) => {
+      if (error === null && count === out.length) resolve(out);
+      else reject(new StorageError("io", `${name}: ${error ?? `${count} of ${out.length} bytes`}`));
+    });
+  });
+}
+
+interface MutableFile extends StoreFile {
+  readonly contents: Promise<Buffer>;
 }
 
 class LevelCopy implements StoreCopy {
+  readonly captured: Promise<unknown>;
   readonly files: readonly StoreFile[];
-  private readonly inMemory: ReadonlyMap<string, Buffer>;
+  private readonly inMemory: readonly MutableFile[];
   private readonly store: Files;
   private readonly links: string;
   private open: { readonly name: string; readonly fd: number } | null = null;
@@ -100,28 +117,22 @@ class LevelCopy implements StoreCopy {
   constructor(
     store: Files,
     links: string,
-    inMemory: ReadonlyMap<string, Buffer>,
+    inMemory: readonly MutableFile[],
     linked: readonly StoreFile[],
   ) {
     this.store = store;
     this.links = links;
     this.inMemory = inMemory;
-    const small = [...this.inMemory].map(([name, { length }]) => ({ name, bytes: length }));
-    this.files = [...linked, ...small];
+    this.files = [...linked, ...inMemory.map(({ name, bytes }) => ({ name, bytes }))];
+    this.captured = Promise.allSettled(inMemory.map(({ contents }) => contents));
   }
 
   read({ name, bytes }: StoreFile, at: number, size: number, into?: Buffer): Promise<Buffer> {
     const length = Math.min(size, bytes - at);
-    const contents = this.inMemory.get(name);
-    if (contents) return Promise.resolve(contents.subarray(at, at + length));
-    const fd = this.fileOf(name);
-    return new Promise((resolve, reject) => {
-      const out = into?.subarray(0, length) ?? Buffer.allocUnsafe(length);
-      readFd(fd, out, 0, length, at, (error, count) => {
-        if (error === null && count === length) resolve(out);
-        else reject(new StorageError("io", `${name}: ${error ?? `${count} of ${length} bytes`}`));
-      });
-    });
+    const mutable = this.inMemory.find((file) => file.name === name);
+    if (mutable) return mutable.contents.then((all) => all.subarray(at, at + length));
+    const out = into?.subarray(0, length) ?? Buffer.allocUnsafe(length);
+    return readExactly(this.fileOf(name), name, at, out);
   }
 
   private fileOf(name: string): number {

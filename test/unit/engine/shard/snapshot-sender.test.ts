@@ -21,6 +21,8 @@ let effects: ManualEffects;
 let offers: SnapshotOffer[];
 let ended: boolean[];
 let sender: SnapshotSender;
+let heldBy: unknown;
+const captured = Promise.resolve();
 
 beforeEach(() => {
   effects = new ManualEffects();
@@ -37,9 +39,14 @@ beforeEach(() => {
       },
       whenBulkBelow: () => undefined,
     },
-    commit: { betweenWrites: (action) => action() },
+    commit: {
+      betweenWrites: (action) => {
+        heldBy = action();
+      },
+    },
     copier: {
       copy: () => ({
+        captured,
         files: [{ name: "CURRENT", bytes: 4 }],
         read: () => Promise.resolve(Buffer.from("done")),
         close: () => undefined,
@@ -54,6 +61,11 @@ beforeEach(() => {
     offered: () => undefined,
     finished: (_to, ok) => ended.push(ok),
   });
+});
+
+test("writes wait until the copy is captured", () => {
+  sender.send(member);
+  assert.equal(heldBy, captured);
 });
 
 test("an offer without a response is soon canceled: the member's replica may have just started", () => {

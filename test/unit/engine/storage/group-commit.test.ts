@@ -249,3 +249,27 @@ describe("a background batch", () => {
     assert.deepEqual([told, fatal.length], [[], 1]);
   });
 });
+
+for (const state of ["idle", "writing"]) {
+  it(`writes and drains wait for asynchronous work between writes (${state})`, async () => {
+    const { writer, pending, completeWrite } = await createFixture();
+    const told: string[] = [];
+    let finish = (_: unknown): void => assert.fail("the work has not begun");
+    if (state === "writing") writer.add(putter("a"), () => undefined);
+    writer.betweenWrites(
+      () =>
+        new Promise((resolve) => {
+          finish = resolve;
+        }),
+    );
+    const drained = writer.drain().then(() => told.push("drained"));
+    if (state === "writing") await completeWrite();
+    writer.add(putter("b"), () => told.push("written"));
+    await runPending();
+    assert.deepEqual([told, pending.length], [[], 0]);
+    finish(null);
+    await completeWrite();
+    await drained;
+    assert.deepEqual(told.sort(), ["drained", "written"]);
+  });
+}
