@@ -1,5 +1,6 @@
 /** Calls one handler as a worker would, but without a server. */
 
+import { randomBytes } from "node:crypto";
 import { checkOptions, namesOf } from "../clients/typescript/check-options.ts";
 import { invalidArgument } from "../clients/typescript/errors.ts";
 import type {
@@ -132,7 +133,8 @@ async function run(
   const startMs = options.startAt === undefined ? Date.now() : epochMsOf(options.startAt);
   if (startMs === null) throw invalidOption("startAt", timeRule);
   const task: WorkerTask = {
-    id: "00000000-0000-7000-8000-000000000000",
+    // Idempotency keys contain the id, so two calls must not share one.
+    id: `00000000-0000-7000-8000-${randomBytes(6).toString("hex")}`,
     queue: definition.name,
     payload: bytes,
     json: () => parseValue(bytes.toString()),

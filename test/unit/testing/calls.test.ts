@@ -1,5 +1,5 @@
 /** Calls of the client that must end, or must be refused, through a whole node on virtual time. */
-import { deepEqual, equal, rejects } from "node:assert/strict";
+import { deepEqual, equal, notEqual, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import {
   type Client,
@@ -133,4 +133,12 @@ test("the error of a failed child has its reason and its exception", async (t) =
   deepEqual(await (await client.tasks.enqueue(parent, {})).result(), ["permanent", "no"]);
   const children = { broken: new FailTask("no") };
   deepEqual(await runHandler(parent, {}, { children }), ["permanent", "no"]);
+});
+
+test("two calls of runHandler do not share idempotency keys", async () => {
+  const job = defineTask({
+    name: "job",
+    handler: (_: object, { step }) => step.run("charge", ({ idempotencyKey }) => idempotencyKey),
+  });
+  notEqual(await runHandler(job, {}), await runHandler(job, {}));
 });
