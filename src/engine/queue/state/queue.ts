@@ -36,6 +36,14 @@ export class Tenant {
   }
 }
 
+/** How the claims of one queue see the other queues under the same limits. */
+export interface Rivalry<Rival = Queue> {
+  /** Returns the number of tasks that claims want from another queue. */
+  wantedOf(queue: Rival): number;
+  /** Called for each queue or key to which permits are left, with the lease token of its last claim. */
+  onYield(lastToken: number): void;
+}
+
 /** What limits, keys and circuit breakers allow for one queue (see limiters.ts). */
 export interface QueueLimiter {
   /** By priority, the number of ready tasks that are not blocked. */
@@ -46,18 +54,15 @@ export interface QueueLimiter {
   readonly keyCount: number;
   /** See `Queue.isLimited`. */
   readonly isLimited: boolean;
-  /** The lease token of the queue's last claim since the process started; 0 = none. */
-  readonly lastToken: number;
-  /** The same for all queues under its limits. */
+  /** The lease token of the last claim under its limits since the process started; 0 = none. */
   readonly lastSharedToken: number;
   /**
    * Returns how many tasks may start without taking permits that are due to other queues under the
    * same limits; Infinity if none of them competes. Not replicated, so `apply` must not call it.
-   * @param wantedOf - returns the number of tasks that claims want from another queue
    * @param skippedKeys - receives the next keys whose permits are due to other queues, which the claim
    *   must skip. If it is absent, the queue waits for them.
    */
-  share(wantedOf: (queue: Queue) => number, skippedKeys?: string[]): number;
+  share(rivalry: Rivalry, skippedKeys?: string[]): number;
   /** Returns the list ids in the keys of its ready rows, for at most the next 100 task keys. */
   listIds(priority: number): readonly number[];
   /** Returns the name of the limit that blocks ready tasks of this priority and key; "" = none. */

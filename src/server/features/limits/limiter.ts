@@ -28,7 +28,7 @@ import {
 import type { TaskBlock } from "../../../engine/queue/state/block.ts";
 import type { DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { u32String } from "../../../engine/queue/state/keys.ts";
-import type { Queue, QueueLimiter } from "../../../engine/queue/state/queue.ts";
+import type { Queue, QueueLimiter, Rivalry } from "../../../engine/queue/state/queue.ts";
 import {
   packedOldest,
   ReadyList,
@@ -484,11 +484,7 @@ export class KeyQueue {
 }
 
 /** Implements `Limiter.share` (sharing.ts). */
-type ShareOf = (
-  limiter: Limiter,
-  wantedOf: (queue: Queue) => number,
-  skippedKeys?: string[],
-) => number;
+type ShareOf = (limiter: Limiter, rivalry: Rivalry, skippedKeys?: string[]) => number;
 
 /** The maximum number of key queues examined to find a queue's oldest ready task. */
 const keyQueuesExaminedMax = 100;
@@ -630,8 +626,8 @@ export class Limiter implements QueueLimiter {
     return this.limits.reduce((last, { lastToken }) => Math.max(last, lastToken), 0);
   }
 
-  share(wantedOf: (queue: Queue) => number, skippedKeys?: string[]): number {
-    return this.shareOf(this, wantedOf, skippedKeys);
+  share(rivalry: Rivalry, skippedKeys?: string[]): number {
+    return this.shareOf(this, rivalry, skippedKeys);
   }
 
   heldBy(priority: number, key: string): string {

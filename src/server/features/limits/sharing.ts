@@ -3,7 +3,7 @@
  * first, and within a priority the queue that was served longest ago. The result only tells the
  * router which claims to submit (server/router/claims/turns.ts); `apply` never reads it.
  */
-import type { Queue } from "../../../engine/queue/state/queue.ts";
+import type { Rivalry } from "../../../engine/queue/state/queue.ts";
 import type { KeyQueue, Limiter, PermitPool } from "./limiter.ts";
 
 /** A queue, or one key of it, that competes for a pool. */
@@ -13,6 +13,8 @@ interface Contender {
   /** The number of tasks at that priority that could start. */
   readonly open: number;
   readonly lastToken: number;
+  /** Receives the `lastToken` of each rival to which it leaves all permits of a pool. */
+  readonly onYield?: ((lastToken: number) => void) | undefined;
 }
 
 /** Returns the highest priority with a count above 0; -1 if there is none. */
@@ -29,13 +31,14 @@ function keyContender({ limiter, priority, available, lastToken }: KeyQueue): Co
   return { limiter, priority, open: limiter.isBlocked ? 0 : available, lastToken };
 }
 
-type WantedOf = (queue: Queue) => number;
+type WantedOf = Rivalry["wantedOf"];
 
 /** See `QueueLimiter.share`. */
-export function shareOf(limiter: Limiter, wantedOf: WantedOf, skippedKeys?: string[]): number {
+export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string[]): number {
   let share = Number.POSITIVE_INFINITY;
   if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
-  const own = queueContender(limiter);
+  const { wantedOf, onYield } = rivalry;
+  const own = { ...queueContender(limiter), onYield };
   const hasHigherRivals = isOutranked(own, wantedOf);
   const skipped = hasHigherRivals ? [] : keysDueToOthers(own, wantedOf);
   if (skipped === null || (skipped.length > 0 && !skippedKeys)) return 0;
@@ -63,9 +66,10 @@ export function shareOf(limiter: Limiter, wantedOf: WantedOf, skippedKeys?: stri
 }
 
 function shareOfKey(own: Contender, keyQueue: KeyQueue, wantedOf: WantedOf): number {
+  const ownKey = { ...keyContender(keyQueue), onYield: own.onYield };
   return keyQueue.pools.reduce((least, pool) => {
     const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
-    return Math.min(least, shareOfPool(pool, keyContender(keyQueue), rivals));
+    return Math.min(least, shareOfPool(pool, ownKey, rivals));
   }, Number.POSITIVE_INFINITY);
 }
 
@@ -117,9 +121,9 @@ function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Cont
   const rivals: Contender[] = [];
   let ahead = 0;
   for (const rival of contenders) {
-    // With many queues, most stop here after a few steps.
-    if (isAhead(rival, own) && ++ahead >= pool.free) return 0;
     rivals.push(rival);
+    // With many queues, most stop here after a few steps.
+    if (isAhead(rival, own) && ++ahead >= pool.free) return yieldTo(rivals, own);
   }
   if (rivals.length === 0) return Number.POSITIVE_INFINITY;
   const byTasks = shareOfFree(pool.tasks - pool.leased, own, rivals, () => 1, 1);
@@ -127,7 +131,13 @@ function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Cont
   const costMax = Math.max(own.limiter.lastCost, own.limiter.peakCost);
   const byRate = shareOfFree(permits, own, rivals, ({ limiter }) => limiter.lastCost, costMax);
   // The queue's tasks of lower priority compete separately.
-  return Math.min(byTasks, byRate, own.open);
+  const share = Math.min(byTasks, byRate, own.open);
+  return share > 0 ? share : yieldTo(rivals, own);
+}
+
+function yieldTo(rivals: readonly Contender[], own: Contender): 0 {
+  for (const { lastToken } of rivals) own.onYield?.(lastToken);
+  return 0;
 }
 
 /** @param costMax - the most that one of the own tasks may cost */

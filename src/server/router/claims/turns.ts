@@ -16,15 +16,15 @@ export interface TurnDeps {
 /** How often a queue that has yielded tries again, in ms. Demand changes without an event. */
 const retryMs = 20;
 /**
- * How long a queue yields to others that start nothing, in ms. Their worker may be gone, or its node
- * may see another order.
+ * How long a queue leaves a permit to others that do not use it, in ms. Their worker may be gone or busy
+ * with other keys, or its node may see another order.
  */
 const yieldMsMax = 250;
 
 interface Yield {
   readonly source: WorkSource;
   readonly sinceMs: number;
-  /** The latest lease token at that time. A higher one shows that another queue has started a task. */
+  /** The latest lease token at that time. A higher one shows that a rival has used the permit. */
   readonly token: number;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
@@ -53,16 +53,16 @@ export class Turns {
   ): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
     let rivalToken = 0;
-    const share = queue.limiter.share((other) => {
-      const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
-      if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
-      return wanted;
-    }, skippedKeys);
+    const wantedOf = (other: WorkQueue) => (own.includes(other.name) ? 0 : this.deps.wanted(other));
+    const onYield = (lastToken: number) => {
+      rivalToken = Math.max(rivalToken, lastToken);
+    };
+    const share = queue.limiter.share({ wantedOf, onYield }, skippedKeys);
     if (share === Number.POSITIVE_INFINITY) return share;
     const nowMs = this.deps.nowMs();
     const known = this.yielding.get(queue);
     const { sinceMs, token } =
-      known && rivalToken <= known.token
+      known && share <= 0 && rivalToken <= known.token
         ? known
         : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
     this.yielding.set(queue, { source, sinceMs, token, isCurrent: true });

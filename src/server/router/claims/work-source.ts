@@ -2,7 +2,9 @@
  * The sources of work for claims on this node: local replicas, and the reports of the leaders of
  * the other shards (work-subscriber.ts).
  */
+
 import type { ShardId } from "../../../common/base/brand.ts";
+import type { Rivalry } from "../../../engine/queue/state/queue.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
 
 /** The part of a queue's state that a waiting claim needs. */
@@ -17,10 +19,9 @@ export interface WorkQueue {
   readonly keyCount?: number;
   /** Absent if the queue is known from reports, whose sender has already taken turns. */
   readonly limiter?: {
-    readonly lastToken: number;
     readonly lastSharedToken: number;
     /** See `QueueLimiter.share` (engine/queue/state/queue.ts). */
-    share(wantedOf: (queue: WorkQueue) => number, skippedKeys?: string[]): number;
+    share(rivalry: Rivalry<WorkQueue>, skippedKeys?: string[]): number;
   } | null;
   /** Whether its tasks must not be prefetched. For `anyQueue`, whether that holds for some. */
   readonly isLimited?: boolean;

@@ -128,10 +128,9 @@ for (const priority of [0, 5]) {
   });
 }
 
-test("a claim yields to a worker on another node, but not for long", () => {
-  const { h, open, wait, answer } = begin(9);
-  const other = begin(9);
-  other.wait("b", 2);
+function waitOnOtherNode(h: WaitersHarness, queue: string): void {
+  const other = begin();
+  other.wait(queue, 2);
   const queues = new Map([[tenant, new Set(["a", "b"])]]);
   finishSlices(
     other.h.waiters.demand.publish(
@@ -141,6 +140,11 @@ test("a claim yields to a worker on another node, but not for long", () => {
       (_, body) => h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
     ),
   );
+}
+
+test("a claim yields to a worker on another node, but not for long", () => {
+  const { h, open, wait, answer } = begin(9);
+  waitOnOtherNode(h, "b");
   wait("a", 3);
   deepEqual(open(3), [1, 0]);
   for (let i = 0; i < 20; i++) {
@@ -148,6 +152,20 @@ test("a claim yields to a worker on another node, but not for long", () => {
     answer();
   }
   deepEqual(answer(), [3, 0]);
+});
+
+test("a key's permit is not left for long to a queue that is busy with other keys", () => {
+  const { h, open, wait, answer } = begin(0, "ann");
+  waitOnOtherNode(h, "a");
+  h.shards[0].create("a", 50, 9);
+  wait("b", 1);
+  deepEqual(open(1), [0, 0]);
+  for (let i = 0; i < 14; i++) {
+    h.claim({ queues: ["a"], count: 1, waitMs: 0 });
+    answer();
+    h.effects.advance(20);
+  }
+  deepEqual(answer(), [14, 1]);
 });
 
 test("a claim that does not wait never yields", async () => {
