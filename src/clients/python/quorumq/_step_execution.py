@@ -62,6 +62,7 @@ _EXCLUSIVE_SECONDS = 30
 # A cleanup could not tell whether a `run` with a longer lead has begun, so it is stored first.
 _ANNOUNCED_LEAD_MS = 100
 _ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
+_UNSTORABLE = "has run, but its value cannot be stored"
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
@@ -936,6 +937,8 @@ class StepExecution:
             self._learn(call)
         elif is_untaken(step):
             await self._take_signal(call, step)
+        elif self._phase == "open" and self.log.ending is None and _has_unstorable_value(step):
+            return await self._fail_at(step)
         else:
             # Without the key, the attempt fails here. The handler would take it for an outcome.
             data_of(step, "result")
@@ -958,6 +961,15 @@ class StepExecution:
             self._delivered_at = time.monotonic()
             self._resolve(call, step)
         self.changed()
+
+    async def _fail_at(self, step: Json) -> None:
+        """Fails the task without its handler, once no step is running.
+
+        The step has taken effect, so an `except` would undo the order that it has shipped.
+        """
+        if not (self._attempts or self._changes):
+            await self._send("finish", {"name": step["name"], "outcome": "failed"})
+            self._leave(failure(FailTask(step["error"])))
 
     async def _take_signal(self, call: Call, step: Json) -> None:
         """Consumes a wait's signal, or discards an invalid one. Another wait may be first."""
@@ -1219,7 +1231,12 @@ def _fields_of(call: Call, item: Item) -> Json:
 
 def unstorable(name: str, reason: str) -> FailTask:
     """It is final, because another attempt would repeat the work and end in the same way."""
-    return FailTask(f"the step {name!r} has run, but its value cannot be stored: {reason}")
+    return FailTask(f"the step {name!r} {_UNSTORABLE}: {reason}")
+
+
+def _has_unstorable_value(step: Json) -> bool:
+    text: str = step.get("error", "")
+    return step["state"] == "failed" and text.startswith("the step ") and _UNSTORABLE in text
 
 
 def _failure_of_rejected(operation: str, fields: Json, rejection: QuorumQError) -> Json:

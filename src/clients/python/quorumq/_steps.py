@@ -150,8 +150,8 @@ class Steps:
         """Calls the function until it succeeds or has no attempt left. It runs at least once.
 
         Returns a copy of its result, which Pydantic converts if a type `result` is given. A result
-        that cannot be stored fails the step with a FailTask. Raises a copy of the last attempt's
-        exception. FailTask, RetryTask and PostponeTask apply to the step.
+        that cannot be stored fails the task, unseen by the handler. Raises a copy of the last
+        attempt's exception. FailTask, RetryTask and PostponeTask apply to the step.
         """
         value: T = run_blocking(self._calls.run(name, function, result, options))
         return value

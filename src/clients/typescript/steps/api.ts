@@ -125,7 +125,7 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
    *
    * @example const id = await step.run("charge", ({ idempotencyKey }) => charge(idempotencyKey));
    * @returns a copy of the result, also the first time. It can hold plain data, Date, Map, Set, bigint,
-   * bytes, URL and RegExp. Any other class, or too large a result, fails the step with a `FailTask`.
+   * bytes, URL and RegExp. Any other class, or too large a result, fails the task, unseen by the handler.
    * @throws a copy of the last attempt's error, with its class, message, cause and properties
    */
   run<Result>(

@@ -37,7 +37,7 @@ import {
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
 import { currentBurst, inNextTurn } from "./next-turn.ts";
-import { failureOfRejected } from "./outcome-fields.ts";
+import { failureOfRejected, hasUnstorableValue } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -943,7 +943,21 @@ export class StepExecution implements StepListener {
     const { step } = call;
     if (this.phase !== "open" || this.validating > 0 || !call.isDeliverable) return false;
     const isNext = this.log.firstUncalled() === undefined;
-    return isNext && step !== undefined && !step.omitted && !isUntaken(step);
+    return isNext && step !== undefined && !step.omitted && !isUntaken(step) && !this.isFatal(call);
+  }
+
+  /** A step whose value cannot be stored has taken effect. A `catch` would undo the order that it has shipped. */
+  private isFatal(call: Call): boolean {
+    const isOpen = this.phase === "open" && this.log.ending === null;
+    return isOpen && hasUnstorableValue(call.step as StoredStep) && call.isAwaited;
+  }
+
+  /** Fails the task without its handler, once no step is running. A retry continues at this step. */
+  private async failAt({ name, error = "" }: StoredStep): Promise<void> {
+    if (this.some((call) => call.isBusy)) return;
+    await this.link.send("finish", fieldsOf({ name, outcome: "failed" }));
+    this.leave({ kind: "error", error: new FailTask(error) });
+    this.dispose();
   }
 
   private start(call: Call): void {
@@ -1029,6 +1043,7 @@ export class StepExecution implements StepListener {
     const step = next.step as StoredStep;
     if (step.omitted) next.learn({ ...(await this.link.read(step.name)), omitted: false });
     else if (isUntaken(step)) await this.takeSignal(next, step);
+    else if (this.isFatal(next)) return this.failAt(step);
     else return this.deliver(next);
     this.log.merge(next.step as StoredStep);
     this.changed();
@@ -1178,7 +1193,7 @@ export class StepExecution implements StepListener {
     if (this.some(isNew)) this.resume();
     const next = this.isFollowing && this.validating === 0 ? this.nextOutcome() : undefined;
     const step = next?.step;
-    if (!next || !step || step.omitted || isUntaken(step)) return;
+    if (!next || !step || step.omitted || isUntaken(step) || this.isFatal(next)) return;
     if (!this.waitsForCallBefore(next.order)) this.deliver(next);
   }
 

@@ -7,7 +7,7 @@ import { FailTask, PostponeTask, RetryTask } from "../errors.ts";
 import { encodeValue } from "../values/encoding.ts";
 import { exceptionOf } from "../worker/exception.ts";
 import { failureTextOf } from "../worker/worker-task.ts";
-import { fieldsOf } from "./link.ts";
+import { fieldsOf, type StoredStep } from "./link.ts";
 import { errorDataOf } from "./step-errors.ts";
 
 /** The options of a step, with durations in seconds. */
@@ -41,9 +41,16 @@ export function failureFieldsOf(
   });
 }
 
+const unstorableText = "has run, but its value cannot be stored";
+
 /** It is final, because another attempt would repeat the work and end in the same way. */
 function unstorable(name: string, reason: string): FailTask {
-  return new FailTask(`the step "${name}" has run, but its value cannot be stored: ${reason}`);
+  return new FailTask(`the step "${name}" ${unstorableText}: ${reason}`);
+}
+
+/** Returns whether a step has failed only by its value, after its function had succeeded. */
+export function hasUnstorableValue({ state, error = "" }: StoredStep): boolean {
+  return state === "failed" && error.startsWith("the step ") && error.includes(unstorableText);
 }
 
 /** Returns undefined for no value. @throws FailTask if it could not come back equal */

@@ -13,7 +13,7 @@ import {
 } from "../../../../../src/clients/typescript/steps/step-errors.ts";
 import { decodeValue, encodeValue } from "../../../../../src/clients/typescript/values/encoding.ts";
 import { runHandler } from "../../../../../src/testing/index.ts";
-import { startTask } from "./harness.ts";
+import { gate, realWork, startTask } from "./harness.ts";
 
 const stored = (data: unknown) => JSON.parse(JSON.stringify(data));
 const copyOf = (value: unknown) => decodeValue(stored(encodeValue(value, "result")));
@@ -113,23 +113,74 @@ describe("steps", () => {
     assert.equal(await runHandler(job, {}, { steps: { a: { at: new Date(7) } } }), 7);
   });
 
-  test("a value that cannot be stored fails only its step, once", async (t) => {
-    const large = "x".repeat(2e6);
-    const calls: string[] = [];
-    const textOf = (error: unknown) => error instanceof FailTask && error.message;
-    const { advance, handle } = await startTask(t, async ({ step }) => {
-      const texts = [
-        await step.run("a", () => calls.push("a") && { rows: [new WeakMap()] }).catch(textOf),
-        await step.run("b", () => calls.push("b") && large).catch(textOf),
-        await step.loop("c", "", () => large).catch(textOf),
-      ];
-      await step.sleep("replay", "1s");
-      return step.run("refund", () => texts.join("\n"));
+  for (const [what, response, path] of [
+    ["of a class", { rows: [new WeakMap()] }, /: result\.rows\[0\]: /u],
+    ["that is too large", "x".repeat(2e6), /: result\b/u],
+  ] as const) {
+    test(`a result ${what} fails its task without a compensation, and a retry continues`, async (t) => {
+      const calls: string[] = [];
+      let shipped: unknown = response;
+      const { advance, client, handle } = await startTask(t, async ({ step }) => {
+        try {
+          await Promise.all([
+            step.run("ship", () => calls.push("ship") && shipped),
+            step.run("charge", () => realWork().then(() => calls.push("charge"))),
+          ]);
+          return "shipped";
+        } catch {
+          return step.cleanup.run("refund", () => calls.push("refund") && "refunded");
+        }
+      });
+      await assert.rejects(handle.result(), /"ship" has run, but its value cannot be stored/u);
+      assert.match((await handle.get()).error ?? "", path);
+      await advance("1m");
+      assert.deepEqual(calls, ["ship", "charge"]);
+      shipped = 200;
+      await client.tasks.retry(handle.id);
+      assert.equal(await handle.result(), "shipped");
+      assert.deepEqual(calls, ["ship", "charge", "ship"]);
     });
-    await advance("1m");
-    const expected = /"a" .*: result\.rows\[0\]: .*\n.*"b" .*: result\b.*\n.*"c" .*: state\b/u;
-    assert.match(await handle.result(), expected);
-    assert.deepEqual(calls, ["a", "b"]);
+  }
+
+  test("a result that cannot be stored fails a task with a hook too", async (t) => {
+    const calls: string[] = [];
+    const { handle } = await startTask(
+      t,
+      ({ step }) => step.run("ship", () => new WeakMap()).catch(() => calls.push("catch")),
+      { config: { onFailure: () => void calls.push("hook") } },
+    );
+    await assert.rejects(handle.result(), /"ship" has run, but its value cannot be stored/u);
+    assert.deepEqual(calls, ["hook"]);
+  });
+
+  test("a cancel compensates for a step whose result cannot be stored", async (t) => {
+    const calls: string[] = [];
+    const [started, canceled] = [gate(), gate()];
+    const ship = async () => {
+      started.open();
+      await canceled.opened;
+      return new WeakMap();
+    };
+    const { handle } = await startTask(t, async ({ step }) => {
+      try {
+        await step.run("ship", ship);
+      } finally {
+        await step.cleanup.run("unship", () => calls.push("unship"));
+      }
+    });
+    await started.opened;
+    await handle.cancel();
+    canceled.open();
+    await assert.rejects(handle.result(), { state: "canceled" });
+    assert.deepEqual(calls, ["unship"]);
+  });
+
+  test("a state that cannot be stored ends its loop like an error of the body", async (t) => {
+    const textOf = (error: unknown) => error instanceof FailTask && error.message;
+    const { handle } = await startTask(t, ({ step }) =>
+      step.loop("poll", "", () => "x".repeat(2e6)).catch(textOf),
+    );
+    assert.match(`${await handle.result()}`, /"poll" .*: state\b/u);
   });
 });
 
