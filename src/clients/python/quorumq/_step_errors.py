@@ -30,6 +30,9 @@ _CLASSES = 8
 # The server stores 32 KiB, also after encryption. The budget is only an estimate.
 _BYTES_MAX = 23 * 1024
 _BYTES = 18 * 1024
+_BODY_CHARS = 4096
+# The properties of a response in requests and httpx.
+_RESPONSE = ("ok", "reason_phrase", "is_success", "is_error", "is_client_error", "is_server_error")
 _CHAIN = 100
 _ORIGIN = "__quorumq_origin__"
 _PYDANTIC_ERROR = "pydantic_core._pydantic_core:ValidationError"
@@ -112,9 +115,9 @@ class _Copier:
         attributes = dict(_attributes_of(error))
         properties = self._members(attributes.items(), 0)
         args = self._items(error.args[:_CHAIN], 0)
-        # Such as the response of an HTTP client, for its status.
+        # Such as the response of an HTTP client.
         objects = {
-            name: _encoded(self._members(_public(vars(value)), _DEPTH - 1))
+            name: _encoded(self._members(_parts_of(value).items(), _DEPTH - 1))
             for name, value in attributes.items()
             if name not in properties and hasattr(value, "__dict__") and self._admits(name)
         }
@@ -164,14 +167,14 @@ class _Copier:
 
         given = list(items)
         copies = {
-            name: self._value(value, depth + 1)
+            name: self.value(value, depth + 1)
             for name, value in sorted(given, key=size)
             if self._admits(name)
         }
         return {name: copies[name] for name, _ in given if copies.get(name, _ABSENT) is not _ABSENT}
 
     def _items(self, items: Iterable[Any], depth: int) -> list[Any]:
-        copies = [self._value(one, depth + 1) for one in items if self._spend(5)]
+        copies = [self.value(one, depth + 1) for one in items if self._spend(5)]
         return [None if one is _ABSENT else one for one in copies]
 
     def _whole(self, value: Any) -> Any:
@@ -181,7 +184,7 @@ class _Copier:
         except ValueError:
             return _ABSENT
 
-    def _value(self, value: Any, depth: int) -> Any:
+    def value(self, value: Any, depth: int) -> Any:
         """Returns the value itself if it can, and otherwise the part of it that can be stored."""
         if self._whole(value) is not _ABSENT:
             return value
@@ -229,6 +232,49 @@ def _public(attributes: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     return ((name, value) for name, value in attributes.items() if not name.startswith("_"))
 
 
+def _parts_of(value: Any) -> Json:
+    """Returns the attributes of an object, and those that an HTTP response computes."""
+    parts = dict(_public(vars(value)))
+    if "status_code" not in parts:
+        return parts
+    # A stream may be unread, and a body need not be JSON.
+    with suppress(Exception):
+        parts |= {name: getattr(value, name) for name in _RESPONSE if hasattr(value, name)}
+        headers = value.headers.items()
+        parts["headers"] = {name.lower(): one for name, one in headers if not _SECRET.search(name)}
+        parts["text"] = value.text[:_BODY_CHARS]
+        if _has_secret(body := json.loads(value.text)):
+            parts["text"] = ""
+            parts["text"] = json.dumps(_Copier().value(body, 0))[:_BODY_CHARS]
+    return parts
+
+
+class _Headers(dict[str, str]):
+    """Its names are in lower case, and are found in any."""
+
+    def __getitem__(self, name: str) -> str:
+        return super().__getitem__(name.lower())
+
+    def __contains__(self, name: object) -> bool:
+        return super().__contains__(str(name).lower())
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return super().get(name.lower(), default)
+
+
+class _Response(SimpleNamespace):
+    """The copy of an HTTP response. A handler often reads it before it compensates."""
+
+    def __init__(self, **parts: Any) -> None:
+        headers = parts.get("headers")
+        headers = _Headers(headers if isinstance(headers, dict) else {})
+        super().__init__(**{"text": "", **parts, "headers": headers})
+        vars(self).setdefault("content", str(self.text).encode())
+
+    def json(self) -> Any:
+        return json.loads(self.text)
+
+
 def _attributes_of(error: BaseException) -> Iterator[tuple[str, Any]]:
     """Includes slots, such as the `errno` of an OSError."""
     yield from ((name, one) for name, one in vars(error).items() if not name.startswith("__"))
@@ -271,7 +317,10 @@ def _instantiate(kind: type[Exception], data: Json) -> Exception:
     error = kind.__new__(kind, *args) if _is_group(kind) else kind.__new__(kind)
     object.__setattr__(error, "args", tuple(args))
     stored = data.get("objects", {}).items()
-    objects = {name: SimpleNamespace(**_decoded(one)) for name, one in stored}
+    objects = {
+        name: (_Response if "status_code" in one else SimpleNamespace)(**_decoded(one))
+        for name, one in stored
+    }
     for name, value in {**properties, **objects}.items():
         if not name.startswith("__"):
             with suppress(AttributeError, TypeError):  # It is read-only.
