@@ -175,6 +175,10 @@ test("work that is stored after its round's checkpoint does not fail a canceled 
   );
 });
 
+test("a replay keeps the order of outcomes while a parked handler holds a branch's permit", async () => {
+  await assertAgrees(await runTrial(generateTrial(66743543)));
+});
+
 test("a race that work has won after the handler's return has the same winner in a replay", async () => {
   await assertAgrees(await runTrial(generateTrial(961197406)));
 });

@@ -426,31 +426,38 @@ class StepTest(StepCase):
             self.assertIn(text, error.task.error)
             self.assertEqual(error.failure_reason, "permanent")
 
-    def test_a_value_that_cannot_be_stored_fails_only_its_step(self):
-        calls, large = [], "x" * 5_000_000
+    def test_a_result_that_cannot_be_stored_fails_its_task_and_a_retry_continues(self):
+        calls, results = [], {"class": {"rows": [object()]}, "large": "x" * 5_000_000}
 
         def handler(payload, context):
-            step, texts = context.step, []
-            for call in (
-                lambda: step.run("a", lambda: calls.append("a") or {"rows": [object()]}),
-                lambda: step.run("b", lambda: calls.append("b") or large),
-                lambda: step.run("c", lambda: object(), result=object),
-                lambda: step.loop("d", 0, lambda state, round: large),
-            ):
-                try:
-                    call()
-                except FailTask as error:
-                    texts.append(str(error))
-            step.sleep("replay", "1ms")
-            state = step.loop("e", (Quote(date.min),), lambda state, round: round.done(state))
-            return step.run("refund", lambda: texts) if state == (Quote(date.min),) else None
+            context.step.run("charge", lambda: calls.append("charge"))
+            try:
+                context.step.run("ship", lambda: calls.append("ship") or results[payload])
+            except Exception:
+                return context.step.cleanup.run("refund", lambda: calls.append("refund"))
+            return "shipped"
 
         self.work(handler)
-        texts = self.enqueue().result(DEADLINE)
-        parts = [r"'a'.*: result.rows\[0\]: ", "'b'.*: result", "'c'.*: result", "'d'.*: state"]
-        for text, part in zip(texts, parts, strict=True):
-            self.assertRegex(text, part)
-        self.assertEqual(calls, ["a", "b"])
+        for payload, path in {"class": r"result.rows\[0\]: ", "large": "result"}.items():
+            calls.clear()
+            handle = self.enqueue(payload)
+            self.assertRegex(str(self.failure_of(handle)), f"'ship' has run, but.*: {path}")
+            results[payload] = 200
+            self.client.tasks.retry(handle.id)
+            self.assertEqual(handle.result(DEADLINE), "shipped")
+            self.assertEqual(calls, ["charge", "ship", "ship"])
+
+    def test_a_state_that_cannot_be_stored_ends_only_its_loop(self):
+        def handler(payload, context):
+            step = context.step
+            with self.assertRaisesRegex(FailTask, "'d'.*: state"):
+                step.loop("d", 0, lambda state, round: "x" * 5_000_000)
+            step.sleep("replay", "1ms")
+            state = step.loop("e", (Quote(date.min),), lambda state, round: round.done(state))
+            step.run("c", lambda: state == (Quote(date.min),) and object(), result=object)
+
+        self.work(handler)
+        self.assertRegex(str(self.failure_of(self.enqueue())), "'c' has run, but.*: result")
 
     @mock.patch.object(_step_execution, "_POSTPONE_SECONDS", 0.01)
     def test_the_handler_sees_no_error_of_the_protocol(self):
@@ -1568,6 +1575,20 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
         copy = self.restored(error)
         self.assertEqual((type(copy), copy.response.status_code), (httpx.HTTPStatusError, 404))
+
+    def test_an_http_error_keeps_its_headers_and_body_but_no_credentials(self):
+        def restored(**given):
+            response = httpx.Response(429, **given)
+            error = httpx.HTTPStatusError("no", request=None, response=response)
+            self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
+            return self.restored(error).response
+
+        headers = {"Retry-After": "5", "Set-Cookie": "hunter2"}
+        response = restored(headers=headers, json={"reason": "busy", "api_key": "hunter2"})
+        self.assertEqual((response.json(), response.is_error), ({"reason": "busy"}, True))
+        self.assertEqual((response.headers["Retry-After"], response.headers.get("A")), ("5", None))
+        self.assertEqual(restored(text="é" * 100_000).text, "é" * 4096)
+        self.assertEqual(restored(stream=httpx.ByteStream(b"unread")).content, b"")
 
     def test_only_loaded_subclasses_of_exception_are_restored(self):
         classes = ["this:Error", "subprocess:Popen", "builtins:SystemExit", "builtins:LookupError"]

@@ -7,8 +7,8 @@
  *
  * 1. Calls that are not stored, or are due for an attempt, begin.
  * 2. Outcomes are delivered in the order in which the server saw them, so a race has the same winner in
- *    every execution. If the first execution called an earlier step only after other work, later ones
- *    wait for that call.
+ *    every execution. If the first execution called an earlier step after other work or beside another
+ *    step, later ones wait for that call.
  * 3. If the handler awaits only steps that cannot continue, the task is suspended.
  *
  * An execution without a lease is *parked*: its calls stay pending. If its handler continues in another
@@ -191,6 +191,9 @@ export class StepExecution implements StepListener {
     const call = new Call(spec, isLate ? Math.max(1, Math.round(leadMs)) : 0, afterOrder);
     if (isFirst) this.noteDelivery();
     this.calls.add(call);
+    // A limiter or a cache can delay either call in a replay, which must not change their order.
+    if (this.calls.size === 2) for (const open of this.calls) open.leadMs ||= 1;
+    else if (this.calls.size > 2) call.leadMs ||= 1;
     if (spec.isCleanup && this.compensates !== null) {
       call.isCompensation = this.hasCompensations = true;
       call.hasTurn = this.compensates === "compensation";
@@ -307,6 +310,11 @@ export class StepExecution implements StepListener {
   /** Whether the handler is blocked by something other than its steps. */
   get isElsewhere(): boolean {
     return this.work.length === 0 && !this.some((call) => call.isBusy || this.isWanted(call));
+  }
+
+  /** Whether it holds back an outcome or a suspension until the handler calls a stored step. */
+  get expectsCall(): boolean {
+    return this.holdTimer !== null && this.log.firstUncalled() !== undefined;
   }
 
   /** Whether only the calls of a cleanup may still begin. */

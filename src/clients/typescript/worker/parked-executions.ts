@@ -166,9 +166,11 @@ export class ParkedExecutions {
     const { workers, stranded } = this.shared;
     const count = { beside: 0, elsewhere: 0 };
     const lasting: LeasedTask[] = [];
+    let expectsCall = false;
     this.stalledQueues.clear();
     for (const held of this.deps.live.values()) {
       const execution = held.currentExecution();
+      expectsCall ||= execution?.expectsCall === true && this.byQueue.has(held.task.queue);
       if (!held.hasSlot || execution?.isElsewhere === false) continue;
       if (!this.seenMs.has(held)) this.seenMs.set(held, nowMs);
       const idleMs = nowMs - (execution?.activeMs ?? (this.seenMs.get(held) as number));
@@ -184,7 +186,7 @@ export class ParkedExecutions {
     // The calls of an evicted execution are stranded by its release.
     while (isLasting && stranded.length > 0) for (const release of stranded.splice(0)) release();
     if (isLasting) for (const worker of workers) void worker.sweep(() => this.mayStarve(lasting));
-    if (count.beside > 0) void this.follow();
+    if (count.beside > 0 || expectsCall) void this.follow();
     const needsSlot = () => this.all().some((held) => held.currentExecution()?.needsLease);
     this.deps.onStalled(count.beside + (count.elsewhere > 0 && needsSlot() ? count.elsewhere : 0));
   }
