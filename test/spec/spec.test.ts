@@ -33,6 +33,11 @@ test("a retry that runs only the cleanup refuses a wait for good", async () => {
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("the waits for the permits of two keys run together", async () => {
+  const failure = await runSeed(569432139);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

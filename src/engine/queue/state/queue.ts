@@ -36,12 +36,19 @@ export class Tenant {
   }
 }
 
+/** The permits of a limit or of one of its keys, and the last claim that has used them since the process started. */
+export interface SharedPool {
+  /** 0 = none. */
+  readonly lastToken: number;
+  readonly lastQueue: string;
+}
+
 /** How the claims of one queue see the other queues under the same limits. */
 export interface Rivalry<Rival = Queue> {
   /** Returns the number of tasks that claims want from another queue. */
   wantedOf(queue: Rival): number;
-  /** Called for each queue or key to which permits are left, with the lease token of its last claim. */
-  onYield(lastToken: number): void;
+  /** Receives the number of tasks that are the queue's turn in a pool, and returns how many may start. */
+  allow(pool: SharedPool, share: number): number;
 }
 
 /** What limits, keys and circuit breakers allow for one queue (see limiters.ts). */
@@ -54,8 +61,6 @@ export interface QueueLimiter {
   readonly keyCount: number;
   /** See `Queue.isLimited`. */
   readonly isLimited: boolean;
-  /** The lease token of the last claim under its limits since the process started; 0 = none. */
-  readonly lastSharedToken: number;
   /**
    * Returns how many tasks may start without taking permits that are due to other queues under the
    * same limits; Infinity if none of them competes. Not replicated, so `apply` must not call it.

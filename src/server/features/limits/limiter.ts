@@ -28,7 +28,12 @@ import {
 import type { TaskBlock } from "../../../engine/queue/state/block.ts";
 import type { DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { u32String } from "../../../engine/queue/state/keys.ts";
-import type { Queue, QueueLimiter, Rivalry } from "../../../engine/queue/state/queue.ts";
+import type {
+  Queue,
+  QueueLimiter,
+  Rivalry,
+  SharedPool,
+} from "../../../engine/queue/state/queue.ts";
 import {
   packedOldest,
   ReadyList,
@@ -105,8 +110,6 @@ export class Limit {
   readonly keys = new Map<string, PermitPool>();
   /** The limiters of the queues that are subject to this limit. */
   readonly limiters = new Set<Limiter>();
-  /** The highest `Limiter.lastToken` under this limit. */
-  lastToken = 0;
   /** This shard's allocation; null if it has the whole limit, in a cluster with one shard. */
   allocation: Allocation | null = null;
   /** The allocations of all shards. Only the limit's home shard maintains it. */
@@ -187,7 +190,9 @@ export interface PermitSource {
  * permit stays in the sliding window after it is used. The pool is blocked while it has too few
  * permits for the next task, and claims skip the tasks that wait for a blocked pool.
  */
-export class PermitPool implements DueItem, PermitSource {
+export class PermitPool implements DueItem, PermitSource, SharedPool {
+  lastToken = 0;
+  lastQueue = "";
   readonly limit: Limit;
   /** null for the pool that all tasks share. */
   readonly key: string | null;
@@ -370,6 +375,11 @@ export class PermitPool implements DueItem, PermitSource {
   /** Returns the cost of the task that the planned claim could not take; 0 = none. */
   shortfallOf(plan: number): number {
     return this.plan === plan ? this.shortfall : 0;
+  }
+
+  recordClaim({ name }: Queue, leaseToken: number): void {
+    this.lastToken = leaseToken;
+    this.lastQueue = name;
   }
 }
 
@@ -620,10 +630,6 @@ export class Limiter implements QueueLimiter {
     // Any key's breaker counts, because finding one that is not closed would take a scan.
     if (this.breakers.size > (own?.untilMs === 0 ? 1 : 0)) return true;
     return this.limits.some(({ settings }) => settings !== null);
-  }
-
-  get lastSharedToken(): number {
-    return this.limits.reduce((last, { lastToken }) => Math.max(last, lastToken), 0);
   }
 
   share(rivalry: Rivalry, skippedKeys?: string[]): number {

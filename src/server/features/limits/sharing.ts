@@ -13,8 +13,6 @@ interface Contender {
   /** The number of tasks at that priority that could start. */
   readonly open: number;
   readonly lastToken: number;
-  /** Receives the `lastToken` of each rival to which it leaves all permits of a pool. */
-  readonly onYield?: ((lastToken: number) => void) | undefined;
 }
 
 /** Returns the highest priority with a count above 0; -1 if there is none. */
@@ -33,51 +31,60 @@ function keyContender({ limiter, priority, available, lastToken }: KeyQueue): Co
 
 type WantedOf = Rivalry["wantedOf"];
 
-/** See `QueueLimiter.share`. */
+/**
+ * See `QueueLimiter.share`. Even if the share is 0, `allow` sees all pools that the next tasks need, so that the
+ * waits for them run together.
+ */
 export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string[]): number {
   let share = Number.POSITIVE_INFINITY;
   if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
-  const { wantedOf, onYield } = rivalry;
-  const own = { ...queueContender(limiter), onYield };
-  const hasHigherRivals = isOutranked(own, wantedOf);
-  const skipped = hasHigherRivals ? [] : keysDueToOthers(own, wantedOf);
-  if (skipped === null || (skipped.length > 0 && !skippedKeys)) return 0;
-  if (skipped.length > 0) share = skipped.reduce((open, key) => open - key.available, own.open);
+  const { wantedOf } = rivalry;
+  const own = queueContender(limiter);
   // A rival that has left all its keys to others would not use its turn.
-  const wantedOfAll: WantedOf = (queue) => (queue === limiter.queue ? 1 : wantedOf(queue));
-  const canStart = (rival: Contender) => keysDueToOthers(rival, wantedOfAll) !== null;
+  const ofRival: Rivalry = {
+    wantedOf: (queue) => (queue === limiter.queue ? 1 : wantedOf(queue)),
+    allow: (_, turn) => turn,
+  };
+  const canStart = (rival: Contender) => keysDueToOthers(rival, ofRival) !== null;
   for (const pool of limiter.pools) {
     const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf, canStart);
-    share = Math.min(share, shareOfPool(pool, own, rivals));
+    share = Math.min(share, rivalry.allow(pool, shareOfPool(pool, own, rivals)));
   }
-  skippedKeys?.push(...skipped.map(({ key }) => key));
-  if (!hasHigherRivals) return share;
+  if (!isOutranked(own, wantedOf)) {
+    const skipped = keysDueToOthers(own, rivalry);
+    if (skipped?.length === 0) return share;
+    if (skipped === null || !skippedKeys) return 0;
+    skippedKeys.push(...skipped.map(({ key }) => key));
+    return Math.min(
+      share,
+      skipped.reduce((open, key) => open - key.available, own.open),
+    );
+  }
   const keys = limiter.roundRobins[own.priority];
   // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
   share = Math.min(share, own.open);
   let before = 0;
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
-    const ofKey = shareOfKey(own, keyQueue, wantedOf);
+    const ofKey = shareOfKey(own, keyQueue, rivalry);
     if (ofKey < keyQueue.available) share = Math.min(share, before + ofKey);
-    if (++before >= share) return share;
+    if (++before >= share && share > 0) return share;
   }
   const count = (keys?.size ?? 0) + (limiter.parked[own.priority]?.waiting.size ?? 0);
   return before < count ? Math.min(share, Math.max(1, before)) : share;
 }
 
-function shareOfKey(own: Contender, keyQueue: KeyQueue, wantedOf: WantedOf): number {
-  const ownKey = { ...keyContender(keyQueue), onYield: own.onYield };
+function shareOfKey(own: Contender, keyQueue: KeyQueue, { wantedOf, allow }: Rivalry): number {
   return keyQueue.pools.reduce((least, pool) => {
     const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
-    return Math.min(least, shareOfPool(pool, ownKey, rivals));
+    return Math.min(least, allow(pool, shareOfPool(pool, keyContender(keyQueue), rivals)));
   }, Number.POSITIVE_INFINITY);
 }
 
 /** Returns the next keys of a queue whose permits are due to other queues; null if no other key follows. */
-function keysDueToOthers(own: Contender, wantedOf: WantedOf): KeyQueue[] | null {
+function keysDueToOthers(own: Contender, rivalry: Rivalry): KeyQueue[] | null {
   const due: KeyQueue[] = [];
   for (const keyQueue of own.limiter.firstKeyQueues(own.priority)) {
-    if (shareOfKey(own, keyQueue, wantedOf) > 0) return due;
+    if (shareOfKey(own, keyQueue, rivalry) > 0) return due;
     due.push(keyQueue);
   }
   return due.length === 0 ? due : null;
@@ -121,9 +128,9 @@ function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Cont
   const rivals: Contender[] = [];
   let ahead = 0;
   for (const rival of contenders) {
-    rivals.push(rival);
     // With many queues, most stop here after a few steps.
-    if (isAhead(rival, own) && ++ahead >= pool.free) return yieldTo(rivals, own);
+    if (isAhead(rival, own) && ++ahead >= pool.free) return 0;
+    rivals.push(rival);
   }
   if (rivals.length === 0) return Number.POSITIVE_INFINITY;
   const byTasks = shareOfFree(pool.tasks - pool.leased, own, rivals, () => 1, 1);
@@ -131,13 +138,7 @@ function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Cont
   const costMax = Math.max(own.limiter.lastCost, own.limiter.peakCost);
   const byRate = shareOfFree(permits, own, rivals, ({ limiter }) => limiter.lastCost, costMax);
   // The queue's tasks of lower priority compete separately.
-  const share = Math.min(byTasks, byRate, own.open);
-  return share > 0 ? share : yieldTo(rivals, own);
-}
-
-function yieldTo(rivals: readonly Contender[], own: Contender): 0 {
-  for (const { lastToken } of rivals) own.onYield?.(lastToken);
-  return 0;
+  return Math.min(byTasks, byRate, own.open);
 }
 
 /** @param costMax - the most that one of the own tasks may cost */

@@ -254,12 +254,13 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (limiter && limiter.breakers.size > 0) this.breakers.started(limiter, key, leaseToken);
     if (limiter && limiter.limits.length > 0) {
       limiter.lastToken = leaseToken;
-      for (const limit of limiter.limits) limit.lastToken = leaseToken;
+      for (const pool of limiter.pools) pool.recordClaim(block.queue, leaseToken);
       limiter.lastStartMs = timeMs;
       limiter.lastCost = costOf(block);
       const keyQueue = limiter.keyQueueOf(block.priority, key);
       if (keyQueue) {
         keyQueue.lastToken = leaseToken;
+        for (const pool of keyQueue.pools) pool.recordClaim(block.queue, leaseToken);
         keyQueue.sinceMs = timeMs;
         keyQueue.need = 1;
       }

@@ -3,6 +3,7 @@
  * alone that are due to another queue with a waiting claim, on this node or on any other.
  */
 import type { Timers } from "../../../common/base/effects.ts";
+import type { SharedPool } from "../../../engine/queue/state/queue.ts";
 import type { WorkQueue, WorkSource } from "./work-source.ts";
 
 export interface TurnDeps {
@@ -16,16 +17,22 @@ export interface TurnDeps {
 /** How often a queue that has yielded tries again, in ms. Demand changes without an event. */
 const retryMs = 20;
 /**
- * How long a queue leaves a permit to others that do not use it, in ms. Their worker may be gone or busy
- * with other keys, or its node may see another order.
+ * How long a queue leaves the permits of a pool to others that do not use them, in ms. Their worker may
+ * be gone or busy with other keys, or its node may see another order.
  */
 const yieldMsMax = 250;
 
+/** A queue's wait for its turn in one pool. */
+interface Wait {
+  readonly sinceMs: number;
+  /** The pool's `lastToken` at that time. */
+  readonly token: number;
+  isOver: boolean;
+}
+
 interface Yield {
   readonly source: WorkSource;
-  readonly sinceMs: number;
-  /** The latest lease token at that time. A higher one shows that a rival has used the permit. */
-  readonly token: number;
+  readonly waits: WeakMap<SharedPool, Wait>;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
 }
@@ -52,22 +59,33 @@ export class Turns {
     skippedKeys?: string[],
   ): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
-    let rivalToken = 0;
+    let waits = this.yielding.get(queue)?.waits;
     const wantedOf = (other: WorkQueue) => (own.includes(other.name) ? 0 : this.deps.wanted(other));
-    const onYield = (lastToken: number) => {
-      rivalToken = Math.max(rivalToken, lastToken);
+    const allow = (pool: SharedPool, turn: number) => {
+      if (turn > 0) {
+        waits?.delete(pool);
+        return turn;
+      }
+      waits ??= new WeakMap();
+      return this.hasWaited(waits, queue, pool) ? 1 : 0;
     };
-    const share = queue.limiter.share({ wantedOf, onYield }, skippedKeys);
+    const share = queue.limiter.share({ wantedOf, allow }, skippedKeys);
     if (share === Number.POSITIVE_INFINITY) return share;
-    const nowMs = this.deps.nowMs();
-    const known = this.yielding.get(queue);
-    const { sinceMs, token } =
-      known && share <= 0 && rivalToken <= known.token
-        ? known
-        : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
-    this.yielding.set(queue, { source, sinceMs, token, isCurrent: true });
+    this.yielding.set(queue, { source, waits: waits ?? new WeakMap(), isCurrent: true });
     this.schedule();
-    return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);
+    return share;
+  }
+
+  /** Returns whether others have left a pool unused for too long. That holds until one of them uses it. */
+  private hasWaited(waits: Yield["waits"], { name }: WorkQueue, pool: SharedPool): boolean {
+    const nowMs = this.deps.nowMs();
+    const wait = waits.get(pool);
+    if (wait && (wait.token === pool.lastToken || (wait.isOver && pool.lastQueue === name))) {
+      wait.isOver = nowMs - wait.sinceMs >= yieldMsMax;
+      return wait.isOver;
+    }
+    waits.set(pool, { sinceMs: nowMs, token: pool.lastToken, isOver: false });
+    return false;
   }
 
   private schedule(): void {

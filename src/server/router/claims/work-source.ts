@@ -19,7 +19,6 @@ export interface WorkQueue {
   readonly keyCount?: number;
   /** Absent if the queue is known from reports, whose sender has already taken turns. */
   readonly limiter?: {
-    readonly lastSharedToken: number;
     /** See `QueueLimiter.share` (engine/queue/state/queue.ts). */
     share(rivalry: Rivalry<WorkQueue>, skippedKeys?: string[]): number;
   } | null;

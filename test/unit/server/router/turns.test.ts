@@ -6,6 +6,7 @@ import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
 import type { LimitSettings } from "../../../../src/common/base/limit-rules.ts";
 import type { WorkQueue } from "../../../../src/server/router/claims/work-source.ts";
 import type { PeerRequest } from "../../../../src/server/router/remote/rpc-client.ts";
+import { toCommand } from "../../engine/queue/ops.ts";
 import { WaitersHarness } from "./waiters-harness.ts";
 
 const tenant = "t";
@@ -167,6 +168,54 @@ test("a key's permit is not left for long to a queue that is busy with other key
   }
   deepEqual(answer(), [14, 1]);
 });
+
+for (const [what, priorities, keys, isPerKey] of [
+  ["three queues share a limit", [0, 5, 9], 1, false],
+  ["three queues share a key", [0, 5, 9], 1, true],
+  ["two queues share many keys with long tasks", [0, 9], 20, true],
+] as const) {
+  test(`only the highest priority starts while ${what}`, () => {
+    const h = new WaitersHarness();
+    const [shard] = h.shards;
+    const set = (concurrency: number) => {
+      const settings = isPerKey ? { perKey: { concurrency } } : { concurrency };
+      shard.apply({ kind: "setLimit", tenant, name: "api", settings });
+    };
+    set(0);
+    const queues = priorities.map((priority) => {
+      const queue = `p${priority}`;
+      shard.apply({ kind: "setQueue", tenant, queue, settings: { limits: ["api"] } });
+      const all = Array.from({ length: keys }, (_, k) =>
+        shard.create(queue, 70, priority, `k${k}`),
+      );
+      for (let i = 0; i < 100; i++) h.claim({ queues: [queue], count: 1, waitMs: 60_000 });
+      return all[0] as WorkQueue;
+    });
+    const running: { key: string; offset: number; token: number }[] = [];
+    const started = new Set<string>();
+    const apply = shard.apply.bind(shard);
+    shard.apply = (command) => {
+      const result = apply(command);
+      for (const { block, offsets, leaseToken } of result.kind === "claimed" ? result.grants : []) {
+        const { blockKey: key, offset } = block.addressOf(offsets[0] as number);
+        running.push({ key, offset, token: leaseToken });
+        started.add(block.queue.name);
+      }
+      return result;
+    };
+    set(1);
+    for (let i = 0; i < 60; i++) {
+      for (const queue of queues) h.waiters.wake(shard.asShard, queue);
+      while (shard.onTheWay.length > 0) shard.answer();
+      h.effects.advance(20);
+      const items = running
+        .splice(0, 1)
+        .map((lease) => ({ ...lease, op: "complete", ms: 0, result: null, error: "" }) as const);
+      equal(apply(toCommand({ kind: "settle", tenant, worker: "w", items })).kind, "settled");
+    }
+    deepEqual([...started], ["p9"]);
+  });
+}
 
 test("a claim that does not wait never yields", async () => {
   const { h, open, answer } = begin(9);
