@@ -1588,6 +1588,9 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertEqual((response.json(), response.is_error), ({"reason": "busy"}, True))
         self.assertEqual((response.headers["Retry-After"], response.headers.get("A")), ("5", None))
         self.assertEqual(restored(text="é" * 100_000).text, "é" * 4096)
+        self.assertEqual(restored(json={"code": 7, "trace": "x" * 9000}).json(), {"code": 7})
+        self.assertEqual(restored(text="a=b&client_secret=hunter2").text, "")
+        restored(headers={"Location": "/?code=hunter2"}, text='\ufeff{"password": "hunter2"}')
         self.assertEqual(restored(stream=httpx.ByteStream(b"unread")).content, b"")
 
     def test_only_loaded_subclasses_of_exception_are_restored(self):

@@ -30,7 +30,10 @@ _CLASSES = 8
 # The server stores 32 KiB, also after encryption. The budget is only an estimate.
 _BYTES_MAX = 23 * 1024
 _BYTES = 18 * 1024
-_BODY_CHARS = 4096
+_BODY_SIZE = 4096
+_PARSED_BYTES = 1024 * 1024
+_SECRET_TEXT = re.compile(r"passw|secret|cookie|api[-_]?key|token|authorization", re.I)
+_HEADER = re.compile(r"content-type$|date$|retry-after$|.*(rate-?limit|request-id$)", re.I)
 # The properties of a response in requests and httpx.
 _RESPONSE = ("ok", "reason_phrase", "is_success", "is_error", "is_client_error", "is_server_error")
 _CHAIN = 100
@@ -102,8 +105,8 @@ def error_data_of(error: BaseException) -> Json:
 class _Copier:
     """Copies what fits into a budget and can be encoded."""
 
-    def __init__(self) -> None:
-        self._left = _BYTES
+    def __init__(self, budget: int = _BYTES) -> None:
+        self._left = budget
 
     def error(self, error: BaseException, depth: int) -> Json:
         kinds = [one for one in type(error).__mro__ if issubclass(one, Exception)]
@@ -237,16 +240,24 @@ def _parts_of(value: Any) -> Json:
     parts = dict(_public(vars(value)))
     if "status_code" not in parts:
         return parts
-    # A stream may be unread, and a body need not be JSON.
     with suppress(Exception):
         parts |= {name: getattr(value, name) for name in _RESPONSE if hasattr(value, name)}
         headers = value.headers.items()
-        parts["headers"] = {name.lower(): one for name, one in headers if not _SECRET.search(name)}
-        parts["text"] = value.text[:_BODY_CHARS]
-        if _has_secret(body := json.loads(value.text)):
-            parts["text"] = ""
-            parts["text"] = json.dumps(_Copier().value(body, 0))[:_BODY_CHARS]
+        parts["headers"] = {name.lower(): one for name, one in headers if _HEADER.match(name)}
+        # Reading `text` would download the rest of a stream.
+        if isinstance(content := vars(value).get("_content"), bytes):
+            parts["text"] = _body_text(content[:_PARSED_BYTES].decode("utf-8-sig", "replace"))
     return parts
+
+
+def _body_text(text: str) -> str:
+    """Returns the start of a body, without credentials. JSON remains valid."""
+    try:
+        body = json.loads(text)
+    except ValueError:
+        return "" if _SECRET_TEXT.search(text[:_BODY_SIZE]) else text[:_BODY_SIZE]
+    copy = _Copier(_BODY_SIZE).value(body, 0)
+    return json.dumps(None if copy is _ABSENT else copy, ensure_ascii=False)
 
 
 class _Headers(dict[str, str]):
