@@ -937,7 +937,7 @@ class StepExecution:
             self._learn(call)
         elif is_untaken(step):
             await self._take_signal(call, step)
-        elif self._phase == "open" and self.log.ending is None and _has_unstorable_value(step):
+        elif self._is_fatal(call, step):
             return await self._fail_at(step)
         else:
             # Without the key, the attempt fails here. The handler would take it for an outcome.
@@ -962,14 +962,22 @@ class StepExecution:
             self._resolve(call, step)
         self.changed()
 
-    async def _fail_at(self, step: Json) -> None:
-        """Fails the task without its handler, once no step is running.
+    def _is_fatal(self, call: Call, step: Json) -> bool:
+        """A step whose value cannot be stored has taken effect, so an `except` would undo the
+        order that it has shipped. A compensation that has begun must finish, though."""
+        text = step.get("error", "") if call.kind == "run" and step["state"] == "failed" else ""
+        if not (text.startswith("the step ") and _UNSTORABLE in text):
+            return False
+        compensates = any(one is not call and one.is_compensation for one in self._calls)
+        return self.log.ending is None and not (self.is_probed or compensates)
 
-        The step has taken effect, so an `except` would undo the order that it has shipped.
-        """
+    async def _fail_at(self, step: Json) -> None:
+        """Fails the task without its handler, once no step is running."""
         if not (self._attempts or self._changes):
             await self._send("finish", {"name": step["name"], "outcome": "failed"})
             self._leave(failure(FailTask(step["error"])))
+        elif not self._holds_for(_DRAIN_SECONDS):
+            self._abort_work(includes_handler=False)
 
     async def _take_signal(self, call: Call, step: Json) -> None:
         """Consumes a wait's signal, or discards an invalid one. Another wait may be first."""
@@ -1232,11 +1240,6 @@ def _fields_of(call: Call, item: Item) -> Json:
 def unstorable(name: str, reason: str) -> FailTask:
     """It is final, because another attempt would repeat the work and end in the same way."""
     return FailTask(f"the step {name!r} {_UNSTORABLE}: {reason}")
-
-
-def _has_unstorable_value(step: Json) -> bool:
-    text: str = step.get("error", "")
-    return step["state"] == "failed" and text.startswith("the step ") and _UNSTORABLE in text
 
 
 def _failure_of_rejected(operation: str, fields: Json, rejection: QuorumQError) -> Json:

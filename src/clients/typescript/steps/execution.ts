@@ -956,13 +956,18 @@ export class StepExecution implements StepListener {
 
   /** A step whose value cannot be stored has taken effect. A `catch` would undo the order that it has shipped. */
   private isFatal(call: Call): boolean {
-    const isOpen = this.phase === "open" && this.log.ending === null;
-    return isOpen && hasUnstorableValue(call.step as StoredStep) && call.isAwaited;
+    if (call.spec.kind !== "run" || !hasUnstorableValue(call.step as StoredStep)) return false;
+    // A compensation that has begun must finish.
+    return !this.refusesWork && !this.some((other) => other !== call && other.isCompensation);
   }
 
   /** Fails the task without its handler, once no step is running. A retry continues at this step. */
   private async failAt({ name, error = "" }: StoredStep): Promise<void> {
-    if (this.some((call) => call.isBusy)) return;
+    if (this.some((call) => call.isBusy)) {
+      if (this.holdsFor(constants.clientStepDrainMs)) return;
+      for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
+      return;
+    }
     await this.link.send("finish", fieldsOf({ name, outcome: "failed" }));
     this.leave({ kind: "error", error: new FailTask(error) });
     this.dispose();

@@ -195,7 +195,9 @@ export const stepSchema = namedObject(
     until: Optional(
       time("When a sleep ends, a wait or child times out, or the next attempt is due"),
     ),
-    leadMs: Optional(count("How long the handler worked outside steps before this one")),
+    leadMs: Optional(
+      count("How long the handler worked outside steps before this one; at least 1 beside others"),
+    ),
     provisional: Optional(
       boolean("True until a worker has taken this wait's signal, or has acted on this failure"),
     ),

@@ -1,5 +1,6 @@
 /** Results, loop states and errors reach the handler as they were, or are refused. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { describe, test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { type } from "arktype";
@@ -11,7 +12,9 @@ import {
   errorDataOf,
   restoreError,
 } from "../../../../../src/clients/typescript/steps/step-errors.ts";
+import { realClock } from "../../../../../src/clients/typescript/system.ts";
 import { decodeValue, encodeValue } from "../../../../../src/clients/typescript/values/encoding.ts";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { runHandler } from "../../../../../src/testing/index.ts";
 import { gate, realWork, startTask } from "./harness.ts";
 
@@ -151,6 +154,63 @@ describe("steps", () => {
     );
     await assert.rejects(handle.result(), /"ship" has run, but its value cannot be stored/u);
     assert.deepEqual(calls, ["hook"]);
+  });
+
+  test("so does one that has lost a race, or follows the handler's return", async (t) => {
+    for (const isRace of [true, false]) {
+      const { client, handle } = await startTask(t, async ({ step }) => {
+        const ship = step.run("ship", () => realWork().then(() => new WeakMap()));
+        const refund = () => ship.catch(() => step.cleanup.run("refund", () => 1));
+        if (!isRace) return void refund();
+        await Promise.race([ship, step.run("quote", () => 1)]);
+        await step.run("pack", () => realWork().then(realWork));
+        await refund();
+      });
+      await assert.rejects(handle.result(), /"ship" has run, but its value cannot be stored/u);
+      const { steps } = await client.tasks.steps(handle.id);
+      assert.ok(steps.every(({ name }) => name !== "refund"));
+    }
+  });
+
+  test("a parent catches the failure of a child whose result cannot be stored", async (t) => {
+    const child = defineTask({
+      name: "child",
+      handler: (_: object, { step }) => step.run("ship", () => new WeakMap()).then(() => 1),
+    });
+    const { handle } = await startTask(t, ({ step }) => step.invoke(child, {}).catch(() => 2), {
+      others: [child],
+    });
+    assert.equal(await handle.result(), 2);
+  });
+
+  test("a result that cannot be stored does not cut off a compensation", async (t) => {
+    const failed = gate();
+    const { handle } = await startTask(t, async ({ step }) => {
+      const ship = async () => step.run("ship", () => failed.opened.then(() => new WeakMap()));
+      const book = step.run("book", () => Promise.reject(new FailTask("sold out")));
+      return Promise.all([ship(), book]).catch(async () => {
+        failed.open();
+        await step.cleanup.run("unship", () => 1);
+        return step.cleanup.run("refund", () => "refunded");
+      });
+    });
+    assert.equal(await handle.result(), "refunded");
+  });
+
+  test("a result that cannot be stored aborts a sibling that runs on", async (t) => {
+    const { monotonicMs } = realClock;
+    let lateMs = 0;
+    t.mock.method(realClock, "monotonicMs", () => monotonicMs.call(realClock) + lateMs);
+    const { handle } = await startTask(t, ({ step }) =>
+      Promise.all([
+        step.run("watch", ({ abortSignal }) => once(abortSignal, "abort").then(() => 1)),
+        step.run("ship", () => {
+          lateMs = constants.clientStepDrainMs;
+          return new WeakMap();
+        }),
+      ]),
+    );
+    await assert.rejects(handle.result(), /"ship" has run, but its value cannot be stored/u);
   });
 
   test("a cancel compensates for a step whose result cannot be stored", async (t) => {
