@@ -33,7 +33,7 @@ test("a retry that runs only the cleanup refuses a wait for good", async () => {
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
-test("the waits for the permits of two keys run together", async () => {
+test("a start under another key does not prolong the wait for a key's permit", async () => {
   const failure = await runSeed(569432139);
   ok(!failure, failure ? await describeFailure(failure) : "");
 });

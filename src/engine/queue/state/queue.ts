@@ -36,19 +36,12 @@ export class Tenant {
   }
 }
 
-/** The permits of a limit or of one of its keys, and the last claim that has used them since the process started. */
-export interface SharedPool {
-  /** 0 = none. */
-  readonly lastToken: number;
-  readonly lastQueue: string;
-}
-
 /** How the claims of one queue see the other queues under the same limits. */
 export interface Rivalry<Rival = Queue> {
-  /** Returns the number of tasks that claims want from another queue. */
-  wantedOf(queue: Rival): number;
-  /** Receives the number of tasks that are the queue's turn in a pool, and returns how many may start. */
-  allow(pool: SharedPool, share: number): number;
+  /** Returns the number of tasks that claims want from another queue. The caller watches these queues for progress. */
+  readonly wantedOf: (queue: Rival) => number;
+  /** Receives the number of tasks that are the queue's turn among a key's permits, and returns how many may start. */
+  readonly allow?: (pool: { readonly lastToken: number }, turn: number) => number;
 }
 
 /** What limits, keys and circuit breakers allow for one queue (see limiters.ts). */
@@ -61,6 +54,10 @@ export interface QueueLimiter {
   readonly keyCount: number;
   /** See `Queue.isLimited`. */
   readonly isLimited: boolean;
+  /** The lease token of the queue's last claim since the process started; 0 = none. */
+  readonly lastToken: number;
+  /** The same for all queues under its limits. */
+  readonly lastSharedToken: number;
   /**
    * Returns how many tasks may start without taking permits that are due to other queues under the
    * same limits; Infinity if none of them competes. Not replicated, so `apply` must not call it.

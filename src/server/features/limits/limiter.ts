@@ -28,12 +28,7 @@ import {
 import type { TaskBlock } from "../../../engine/queue/state/block.ts";
 import type { DueItem } from "../../../engine/queue/state/due-heap.ts";
 import { u32String } from "../../../engine/queue/state/keys.ts";
-import type {
-  Queue,
-  QueueLimiter,
-  Rivalry,
-  SharedPool,
-} from "../../../engine/queue/state/queue.ts";
+import type { Queue, QueueLimiter, Rivalry } from "../../../engine/queue/state/queue.ts";
 import {
   packedOldest,
   ReadyList,
@@ -190,12 +185,13 @@ export interface PermitSource {
  * permit stays in the sliding window after it is used. The pool is blocked while it has too few
  * permits for the next task, and claims skip the tasks that wait for a blocked pool.
  */
-export class PermitPool implements DueItem, PermitSource, SharedPool {
-  lastToken = 0;
-  lastQueue = "";
+export class PermitPool implements DueItem, PermitSource {
   readonly limit: Limit;
   /** null for the pool that all tasks share. */
   readonly key: string | null;
+  /** The last claim that has used it; see `Limiter.lastToken`. */
+  lastToken = 0;
+  lastQueue: Queue | null = null;
   /** The concurrency limit and the rate permits. For a shared limit, this shard's allocation. */
   tasks = Number.POSITIVE_INFINITY;
   permits = Number.POSITIVE_INFINITY;
@@ -377,9 +373,9 @@ export class PermitPool implements DueItem, PermitSource, SharedPool {
     return this.plan === plan ? this.shortfall : 0;
   }
 
-  recordClaim({ name }: Queue, leaseToken: number): void {
+  recordClaim(queue: Queue, leaseToken: number): void {
     this.lastToken = leaseToken;
-    this.lastQueue = name;
+    this.lastQueue = queue;
   }
 }
 
@@ -630,6 +626,10 @@ export class Limiter implements QueueLimiter {
     // Any key's breaker counts, because finding one that is not closed would take a scan.
     if (this.breakers.size > (own?.untilMs === 0 ? 1 : 0)) return true;
     return this.limits.some(({ settings }) => settings !== null);
+  }
+
+  get lastSharedToken(): number {
+    return this.limits.reduce((last, { all }) => Math.max(last, all.lastToken), 0);
   }
 
   share(rivalry: Rivalry, skippedKeys?: string[]): number {

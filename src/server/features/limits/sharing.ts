@@ -31,35 +31,25 @@ function keyContender({ limiter, priority, available, lastToken }: KeyQueue): Co
 
 type WantedOf = Rivalry["wantedOf"];
 
-/**
- * See `QueueLimiter.share`. Even if the share is 0, `allow` sees all pools that the next tasks need, so that the
- * waits for them run together.
- */
+/** See `QueueLimiter.share`. */
 export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string[]): number {
   let share = Number.POSITIVE_INFINITY;
   if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
   const { wantedOf } = rivalry;
   const own = queueContender(limiter);
+  const hasHigherRivals = isOutranked(own, wantedOf);
+  const skipped = hasHigherRivals ? [] : keysDueToOthers(own, rivalry);
+  if (skipped === null || (skipped.length > 0 && !skippedKeys)) return 0;
+  if (skipped.length > 0) share = skipped.reduce((open, key) => open - key.available, own.open);
   // A rival that has left all its keys to others would not use its turn.
-  const ofRival: Rivalry = {
-    wantedOf: (queue) => (queue === limiter.queue ? 1 : wantedOf(queue)),
-    allow: (_, turn) => turn,
-  };
-  const canStart = (rival: Contender) => keysDueToOthers(rival, ofRival) !== null;
+  const wantedOfAll: WantedOf = (queue) => (queue === limiter.queue ? 1 : wantedOf(queue));
+  const canStart = (rival: Contender) => keysDueToOthers(rival, { wantedOf: wantedOfAll }) !== null;
   for (const pool of limiter.pools) {
     const rivals = rivalsOf(own, pool.limit.limiters, queueContender, wantedOf, canStart);
-    share = Math.min(share, rivalry.allow(pool, shareOfPool(pool, own, rivals)));
+    share = Math.min(share, shareOfPool(pool, own, rivals, wantedOf));
   }
-  if (!isOutranked(own, wantedOf)) {
-    const skipped = keysDueToOthers(own, rivalry);
-    if (skipped?.length === 0) return share;
-    if (skipped === null || !skippedKeys) return 0;
-    skippedKeys.push(...skipped.map(({ key }) => key));
-    return Math.min(
-      share,
-      skipped.reduce((open, key) => open - key.available, own.open),
-    );
-  }
+  skippedKeys?.push(...skipped.map(({ key }) => key));
+  if (!hasHigherRivals) return share;
   const keys = limiter.roundRobins[own.priority];
   // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
   share = Math.min(share, own.open);
@@ -67,7 +57,7 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
     const ofKey = shareOfKey(own, keyQueue, rivalry);
     if (ofKey < keyQueue.available) share = Math.min(share, before + ofKey);
-    if (++before >= share && share > 0) return share;
+    if (++before >= share) return share;
   }
   const count = (keys?.size ?? 0) + (limiter.parked[own.priority]?.waiting.size ?? 0);
   return before < count ? Math.min(share, Math.max(1, before)) : share;
@@ -76,7 +66,8 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
 function shareOfKey(own: Contender, keyQueue: KeyQueue, { wantedOf, allow }: Rivalry): number {
   return keyQueue.pools.reduce((least, pool) => {
     const rivals = rivalsOf(own, pool.keyQueues, keyContender, wantedOf);
-    return Math.min(least, allow(pool, shareOfPool(pool, keyContender(keyQueue), rivals)));
+    const turn = shareOfPool(pool, keyContender(keyQueue), rivals, wantedOf);
+    return Math.min(least, allow?.(pool, turn) ?? turn);
   }, Number.POSITIVE_INFINITY);
 }
 
@@ -124,12 +115,21 @@ function isAhead(a: Contender, b: Contender): boolean {
   return (order || a.limiter.queue.id - b.limiter.queue.id) < 0;
 }
 
-function shareOfPool(pool: PermitPool, own: Contender, contenders: Iterable<Contender>): number {
+function shareOfPool(
+  pool: PermitPool,
+  own: Contender,
+  contenders: Iterable<Contender>,
+  wantedOf: WantedOf,
+): number {
   const rivals: Contender[] = [];
   let ahead = 0;
   for (const rival of contenders) {
     // With many queues, most stop here after a few steps.
-    if (isAhead(rival, own) && ++ahead >= pool.free) return 0;
+    if (isAhead(rival, own) && ++ahead >= pool.free) {
+      // These may be waiting too, so the caller must also learn of the queue that uses the permits.
+      if (pool.lastQueue && pool.lastQueue !== own.limiter.queue) wantedOf(pool.lastQueue);
+      return 0;
+    }
     rivals.push(rival);
   }
   if (rivals.length === 0) return Number.POSITIVE_INFINITY;

@@ -254,7 +254,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     if (limiter && limiter.breakers.size > 0) this.breakers.started(limiter, key, leaseToken);
     if (limiter && limiter.limits.length > 0) {
       limiter.lastToken = leaseToken;
-      for (const pool of limiter.pools) pool.recordClaim(block.queue, leaseToken);
+      for (const limit of limiter.limits) limit.all.recordClaim(block.queue, leaseToken);
       limiter.lastStartMs = timeMs;
       limiter.lastCost = costOf(block);
       const keyQueue = limiter.keyQueueOf(block.priority, key);

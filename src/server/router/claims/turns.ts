@@ -3,7 +3,6 @@
  * alone that are due to another queue with a waiting claim, on this node or on any other.
  */
 import type { Timers } from "../../../common/base/effects.ts";
-import type { SharedPool } from "../../../engine/queue/state/queue.ts";
 import type { WorkQueue, WorkSource } from "./work-source.ts";
 
 export interface TurnDeps {
@@ -17,22 +16,18 @@ export interface TurnDeps {
 /** How often a queue that has yielded tries again, in ms. Demand changes without an event. */
 const retryMs = 20;
 /**
- * How long a queue leaves the permits of a pool to others that do not use them, in ms. Their worker may
- * be gone or busy with other keys, or its node may see another order.
+ * How long a queue yields to others that start nothing, in ms. Their worker may be gone, or its node
+ * may see another order. The same bound applies to a key's permit that they leave unused while they serve others.
  */
 const yieldMsMax = 250;
 
-/** A queue's wait for its turn in one pool. */
-interface Wait {
-  readonly sinceMs: number;
-  /** The pool's `lastToken` at that time. */
-  readonly token: number;
-  isOver: boolean;
-}
-
 interface Yield {
   readonly source: WorkSource;
-  readonly waits: WeakMap<SharedPool, Wait>;
+  readonly sinceMs: number;
+  /** The latest lease token at that time. A higher one shows that another queue has started a task. */
+  readonly token: number;
+  /** By the pool of a key: since when the queue has yielded its permits, and its `lastToken` then. */
+  readonly keys: WeakMap<object, Pick<Yield, "sinceMs" | "token">> | undefined;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
 }
@@ -59,33 +54,35 @@ export class Turns {
     skippedKeys?: string[],
   ): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
-    let waits = this.yielding.get(queue)?.waits;
-    const wantedOf = (other: WorkQueue) => (own.includes(other.name) ? 0 : this.deps.wanted(other));
-    const allow = (pool: SharedPool, turn: number) => {
-      if (turn > 0) {
-        waits?.delete(pool);
-        return turn;
-      }
-      waits ??= new WeakMap();
-      return this.hasWaited(waits, queue, pool) ? 1 : 0;
+    let rivalToken = 0;
+    const known = this.yielding.get(queue);
+    let keys = known?.keys;
+    const wantedOf = (other: WorkQueue) => {
+      const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
+      if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
+      return wanted;
+    };
+    const allow = (pool: { readonly lastToken: number }, turn: number) => {
+      const wait = keys?.get(pool);
+      if (turn > 0) keys?.delete(pool);
+      else if (wait?.token !== pool.lastToken) {
+        keys ??= new WeakMap();
+        keys.set(pool, { sinceMs: this.deps.nowMs(), token: pool.lastToken });
+      } else if (this.deps.nowMs() - wait.sinceMs >= yieldMsMax) return 1;
+      return turn;
     };
     const share = queue.limiter.share({ wantedOf, allow }, skippedKeys);
     if (share === Number.POSITIVE_INFINITY) return share;
-    this.yielding.set(queue, { source, waits: waits ?? new WeakMap(), isCurrent: true });
-    this.schedule();
-    return share;
-  }
-
-  /** Returns whether others have left a pool unused for too long. That holds until one of them uses it. */
-  private hasWaited(waits: Yield["waits"], { name }: WorkQueue, pool: SharedPool): boolean {
     const nowMs = this.deps.nowMs();
-    const wait = waits.get(pool);
-    if (wait && (wait.token === pool.lastToken || (wait.isOver && pool.lastQueue === name))) {
-      wait.isOver = nowMs - wait.sinceMs >= yieldMsMax;
-      return wait.isOver;
-    }
-    waits.set(pool, { sinceMs: nowMs, token: pool.lastToken, isOver: false });
-    return false;
+    let { sinceMs, token } =
+      known && rivalToken <= known.token
+        ? known
+        : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
+    // It yields briefly from time to time, or a rival that has come back might never win a permit.
+    if (share <= 0 && nowMs - sinceMs >= 2 * yieldMsMax) sinceMs = nowMs - yieldMsMax + retryMs;
+    this.yielding.set(queue, { source, sinceMs, token, keys, isCurrent: true });
+    this.schedule();
+    return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);
   }
 
   private schedule(): void {

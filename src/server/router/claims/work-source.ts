@@ -2,7 +2,6 @@
  * The sources of work for claims on this node: local replicas, and the reports of the leaders of
  * the other shards (work-subscriber.ts).
  */
-
 import type { ShardId } from "../../../common/base/brand.ts";
 import type { Rivalry } from "../../../engine/queue/state/queue.ts";
 import type { Shard } from "../../../engine/shard/shard-port.ts";
@@ -19,6 +18,8 @@ export interface WorkQueue {
   readonly keyCount?: number;
   /** Absent if the queue is known from reports, whose sender has already taken turns. */
   readonly limiter?: {
+    readonly lastToken: number;
+    readonly lastSharedToken: number;
     /** See `QueueLimiter.share` (engine/queue/state/queue.ts). */
     share(rivalry: Rivalry<WorkQueue>, skippedKeys?: string[]): number;
   } | null;

@@ -155,6 +155,24 @@ test("a claim yields to a worker on another node, but not for long", () => {
   deepEqual(answer(), [3, 0]);
 });
 
+test("a higher priority that comes back gets the permits again", () => {
+  const { h, open, wait, answer } = begin(9);
+  waitOnOtherNode(h, "b");
+  wait("a", 50);
+  let permits = 0;
+  const raise = (times: number) => {
+    for (let i = 0; i < times; i++) {
+      open(++permits);
+      h.effects.advance(20);
+    }
+    return answer();
+  };
+  deepEqual(raise(15), [15, 0]);
+  wait("b", 50);
+  const [ofA = 0] = raise(15);
+  deepEqual(raise(10), [ofA, permits - ofA]);
+});
+
 test("a key's permit is not left for long to a queue that is busy with other keys", () => {
   const { h, open, wait, answer } = begin(0, "ann");
   waitOnOtherNode(h, "a");
