@@ -124,6 +124,12 @@ class _Copier:
             for name, value in attributes.items()
             if name not in properties and hasattr(value, "__dict__") and self._admits(name)
         }
+        with suppress(Exception):
+            # In requests and httpx. The rest of a request may hold credentials.
+            name = "_request" if "_request" in attributes else "request"
+            request = attributes[name]
+            url = re.sub(r"(?<=//)[^/]*@|[?#].*", "", str(request.url))
+            objects[name] = self._members({"method": request.method, "url": url}.items(), 0)
         more: dict[str, Any] = {"properties": _encoded(properties), "objects": objects}
         more["args"] = [encode_value(one, "") for one in args]
         if _PYDANTIC_ERROR in classes:
@@ -281,6 +287,9 @@ class _Response(SimpleNamespace):
         headers = _Headers(headers if isinstance(headers, dict) else {})
         super().__init__(**{"text": "", **parts, "headers": headers})
         vars(self).setdefault("content", str(self.text).encode())
+
+    def __bool__(self) -> bool:
+        return bool(getattr(self, "ok", True))
 
     def json(self) -> Any:
         return json.loads(self.text)
