@@ -1299,6 +1299,50 @@ class AsyncStepTest(StepCase):
         with mock.patch.object(_lease.Lease, "_send_item", record):
             self.run_with(handler, script)
 
+    @mock.patch.object(_step_execution, "_LEAD_SECONDS", 0)
+    def test_a_race_has_the_same_winner_if_a_replay_needs_longer_to_reach_it(self):
+        winners = []
+
+        async def handler(payload, context):
+            async def pay():
+                await asyncio.sleep(1 if winners else 0)
+                await context.step.run("pay", lambda: None)
+
+            calls = {"pay": pay(), "late": context.step.wait_for("late")}
+            tasks = [asyncio.create_task(call, name=name) for name, call in calls.items()]
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            winners.extend(one.get_name() for one in done)
+            await asyncio.gather(*tasks)
+
+        def script():
+            self.suspended(handle := self.enqueue())
+            handle.signal("late")
+            handle.result(DEADLINE)
+            self.assertEqual(winners, ["pay", "pay"])
+
+        self.run_with(handler, script)
+
+    def test_a_result_that_cannot_be_stored_does_not_cut_off_a_compensation(self):
+        async def handler(payload, context):
+            step, failed = context.step, asyncio.Event()
+
+            async def ship():
+                await failed.wait()
+                return object()
+
+            try:
+                await asyncio.gather(
+                    step.run("ship", ship), step.run("book", lambda: throw(FailTask("sold out")))
+                )
+            except FailTask:
+                failed.set()
+                await step.cleanup.run("unship", lambda: None)
+                return await step.cleanup.run("refund", lambda: "refunded")
+
+        self.run_with(
+            handler, lambda: self.assertEqual(self.enqueue().result(DEADLINE), "refunded")
+        )
+
     def test_a_race_has_the_same_winner_in_every_execution(self):
         winners, starts = [], []
 
@@ -1569,12 +1613,13 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertEqual([check() for check in [execution(), execution()]], [True, True])
 
     def test_an_http_error_keeps_its_status_but_no_credentials(self):
-        request = httpx.Request("GET", "http://a", headers={"Authorization": "hunter2"})
+        request = httpx.Request("GET", "http://u:hunter2@a/b?k=hunter2", headers={"Authorization": "hunter2"})
         error = httpx.HTTPStatusError("no", request=request, response=httpx.Response(404))
         error.details = {"password": "hunter2", "body": "\x00" * 100_000, "ratio": float("nan")}
         self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
         copy = self.restored(error)
         self.assertEqual((type(copy), copy.response.status_code), (httpx.HTTPStatusError, 404))
+        self.assertEqual((copy.request.method, copy.request.url), ("GET", "http://a/b"))
 
     def test_an_http_error_keeps_its_headers_and_body_but_no_credentials(self):
         def restored(**given):

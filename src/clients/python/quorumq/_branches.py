@@ -34,6 +34,10 @@ class Branches(Protocol):
     def quiet_seconds(self) -> float:
         """How long the handler must have been idle before a suspension."""
 
+    @property
+    def are_racing(self) -> bool:
+        """Whether a branch waits for the first of several others."""
+
     def note(self, call: Call) -> None:
         """Called when the handler waits for a step."""
 
@@ -52,6 +56,7 @@ class Branches(Protocol):
 
 class Threads:
     is_async = False
+    are_racing = False
 
     def __init__(self, root: int) -> None:
         self.root = root
@@ -124,6 +129,11 @@ class Tasks:
                 is_stuck = task in needed and module in ("asyncio.locks", "asyncio.queues")
             if is_stuck:
                 waiter.set_exception(TaskSuspended())
+
+    @property
+    def are_racing(self) -> bool:
+        waits = (one for one in self._tasks() if _place_of(one) == ("asyncio.tasks", "_wait"))
+        return any(_locals_of(one).get("return_when") == asyncio.FIRST_COMPLETED for one in waits)
 
     def _tasks(self) -> list["asyncio.Task[Any]"]:
         return [one for one in asyncio.all_tasks() if self._owns(_context_of(one))]

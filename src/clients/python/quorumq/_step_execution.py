@@ -206,6 +206,8 @@ class StepExecution:
         self._abort_at = math.inf
         # Whether a function has ended without an outcome.
         self._has_lost_attempt = False
+        # The last stored step that a later outcome has overtaken.
+        self._overtaken: str | None = None
         self._rejections = 0
         self._changed = asyncio.Event()
         self._wake_at = math.inf
@@ -591,6 +593,12 @@ class StepExecution:
         is_open = self.log.generation is not None and self.log.ending is None
         if is_open and not self.log.used and not self.log.has_work:
             self._is_first_step_unreported = self._is_stale = True
+        if name == self._overtaken:
+            logger.warning(
+                "task %s has reached its step %r too late, so a race may have had another winner "
+                "than before; move the slow work that precedes it into step.run",
+                *(self.link.task.id, name),
+            )
         self.log.used.add(name)
 
     def _learn(self, call: Call) -> None:
@@ -1010,7 +1018,19 @@ class StepExecution:
             is_idle = self.branches.is_async and self._are_idle()
             if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
                 return True
+            if self.log.would_overtake(step, order) and self._waits_for_rival(step):
+                return True
             self.log.skip_uncalled()
+        return False
+
+    def _waits_for_rival(self, step: Json) -> bool:
+        """An outcome that overtakes an earlier one can change a race's winner, so this is long."""
+        if not self.branches.are_racing or self._are_idle():
+            return False
+        if self._holds_for(_EXCLUSIVE_SECONDS):
+            self._limit_time(_INSPECTION_SECONDS)
+            return True
+        self._overtaken = step["name"]
         return False
 
     def _holds_for(self, seconds: float) -> bool:

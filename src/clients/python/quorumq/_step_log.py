@@ -256,6 +256,14 @@ class StepLog:
             self._earlier.pop()
         return self._earlier[-1] if self._earlier else None
 
+    def would_overtake(self, step: Json, order: float) -> bool:
+        """Whether the outcome with this order must follow that of a step."""
+        if (self.ending or {}).get("unwound"):
+            # The step may be one of a handler that is not replayed.
+            return False
+        is_earlier = has_finished(step) and step.get("order", order) < order < math.inf
+        return is_earlier and not (is_untaken(step) or self._is_left_over(step["name"]))
+
     def skip_uncalled(self) -> None:
         """Stops waiting for that step, which the code no longer has."""
         self._earlier.pop()

@@ -20,6 +20,7 @@ import type { TimerHandle } from "../../../common/base/effects.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
 import { type StepOp, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
+import { emitWarning } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { realClock, realTimers } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
@@ -161,6 +162,8 @@ export class StepExecution implements StepListener {
   /** What the handler has received last, if a cleanup step that it calls now is a compensation. */
   private compensates: "failure" | "compensation" | null = null;
   private hasCompensations = false;
+  /** The last stored step that a later outcome has overtaken. */
+  private overtaken: string | null = null;
   private isAdvancing = false;
   private isAdvanceDue = false;
   private pollTimer: TimerHandle | null = null;
@@ -660,6 +663,7 @@ export class StepExecution implements StepListener {
       this.isFirstStepUnreported = true;
       this.unloaded++;
     }
+    if (name === this.overtaken) this.warnOfOvertaken(name);
     used.add(name);
   }
 
@@ -1105,17 +1109,35 @@ export class StepExecution implements StepListener {
     for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
       if (startOf(step) > order) return false;
       if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
+      if (this.log.wouldOvertake(step, order) && this.waitsForRival(step)) return true;
       this.log.skipUncalled();
     }
     return false;
   }
 
+  /** An outcome that overtakes an earlier one can change the winner of a race, so this wait is long. */
+  private waitsForRival({ name }: StoredStep): boolean {
+    if (!this.some(({ spec }) => spec.promise !== null && StepPromise.mayRace(spec.promise)))
+      return false;
+    if (this.holdsFor(constants.clientStepExclusiveMs, true)) return true;
+    this.overtaken = name;
+    return false;
+  }
+
+  /** The code still has a step that the replay has given up waiting for. */
+  private warnOfOvertaken(name: string): void {
+    const { queue, taskId } = this.link;
+    const subject = `the task ${taskId} in ${queue} has reached its step "${name}" too late`;
+    const advice = "move the slow work that precedes it into step.run";
+    emitWarning(`${subject}, so a race may have had another winner than before; ${advice}`);
+  }
+
   /** Returns whether less than this has passed since the last delivery, and advances when it has. */
-  private holdsFor(ms: number): boolean {
+  private holdsFor(ms: number, isUntimed = this.refusesWork || this.isPinUnreached): boolean {
     const leftMs = this.deliveredRealMs + ms - realClock.monotonicMs();
     this.holdTimer?.cancel();
     this.holdTimer = leftMs > 0 ? realTimers.after(Math.min(leftMs, 60_000), this.changed) : null;
-    if (leftMs > 0 && (this.refusesWork || this.isPinUnreached)) this.limitTime(leftMs);
+    if (leftMs > 0 && isUntimed) this.limitTime(leftMs);
     return leftMs > 0;
   }
 

@@ -176,6 +176,14 @@ export class StepLog {
     return this.late.at(-1);
   }
 
+  /** Returns whether the outcome with this order must follow that of a step. */
+  wouldOvertake(step: StoredStep, order: number): boolean {
+    // The step may be one of a handler that is not replayed.
+    if (this.ending?.unwound) return false;
+    const isEarlier = hasFinished(step) && (step.order ?? order) < order;
+    return isEarlier && Number.isFinite(order) && !isUntaken(step) && !this.isLeftOver(step.name);
+  }
+
   /** Stops waiting for that step, which the code no longer has. */
   skipUncalled(): void {
     this.late.pop();

@@ -31,6 +31,8 @@ const spent = new WeakSet<object>();
 const ignore = () => undefined;
 
 let areRacesObserved = false;
+/** The promise that was created last. */
+let latest: StepPromise | null = null;
 
 /** Called before a handler runs. A race without steps is left alone. */
 export function observeRaces(): void {
@@ -43,6 +45,7 @@ export function observeRaces(): void {
         const [elements] = args;
         if (Array.isArray(elements) || elements instanceof Set)
           for (const one of elements) if (one instanceof StepPromise) StepPromise.enter(one, race);
+        if (latest) StepPromise.noteRace(latest);
         return race;
       },
     });
@@ -56,6 +59,7 @@ export class StepPromise extends Promise<unknown> {
   readonly #onSubscribe: () => void;
   readonly #subscriptions: Subscription[] = [];
   #awaits = 0;
+  #precedesRace = false;
   /** The callback that receives the outcome; null while the promise is pending. */
   #outcome: Outcome | null = null;
 
@@ -82,6 +86,20 @@ export class StepPromise extends Promise<unknown> {
     this.#resolve = resolve;
     this.#reject = reject;
     this.#onSubscribe = onSubscribe;
+    latest = this;
+  }
+
+  /** A step inside an async function does not reach a race, but is usually the last one called before it. */
+  static noteRace(promise: StepPromise): void {
+    promise.#precedesRace = true;
+  }
+
+  /** Returns whether a promise seems to take part in a race. */
+  static mayRace(promise: StepPromise): boolean {
+    return (
+      promise.#precedesRace ||
+      promise.#subscriptions.some((one) => StepPromise.mayRace(one.derived))
+    );
   }
 
   /** Returns whether settling a pending promise could still have an effect. */

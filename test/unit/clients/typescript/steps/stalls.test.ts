@@ -138,3 +138,39 @@ test("two processes each stall with the task whose execution the other has parke
   await second.work(["a"]);
   await first.assertCompletes(...holders);
 });
+
+for (const [what, delayMs, isRace, endMs, result] of [
+  ["long for the winner of a race", 20_000, true, 21_000, "paid"],
+  ["for a bounded time for a winner that it does not reach", 1e6, true, 31_000, "late"],
+  ["briefly for a step outside a race", 1e6, false, 2000, "late"],
+] as const) {
+  test(`a replay waits ${what}`, async (t) => {
+    const { node, loop, startProcess } = await holdPermit(t, {});
+    const { client } = startProcess("other");
+    let isReplay = false;
+    const handler = async (_: object, { step }: HandlerContext) => {
+      const pay = async () => {
+        if (isReplay) await new Promise<void>((resolve) => loop.after(delayMs, resolve));
+        return step.run("pay", () => "paid");
+      };
+      const deadline = async () => {
+        await step.sleep("deadline", "1s");
+        return "late";
+      };
+      const both = [deadline(), pay()];
+      const winner = await (isRace ? Promise.race(both) : both[0]);
+      await step.waitFor("go");
+      return winner;
+    };
+    const job = defineTask({ name: "job", options: { timeLimitSeconds: 25 }, handler });
+    await loop.finish(client.createWorker({ tasks: [job], parkedExecutions: 0 }).start());
+    const handle = await loop.finish(client.tasks.enqueue(job, {}));
+    await node.advance(5000);
+    isReplay = true;
+    await loop.finish(client.tasks.signal(handle.id, "go"));
+    await node.advance(endMs);
+    const { state, attempts } = await loop.finish(handle.get());
+    assert.deepEqual([state, attempts], ["completed", 1]);
+    assert.equal(await loop.finish(handle.result()), result);
+  });
+}
