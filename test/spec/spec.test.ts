@@ -28,6 +28,11 @@ test("a purge by state skips a task that its own cancel has moved in a later sha
   }
 });
 
+test("a purge by state skips a parent that the purge of its child has resumed", async () => {
+  const failure = await runSeed(113954354);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a retry that runs only the cleanup refuses a wait for good", async () => {
   const failure = await runSeed(670658054);
   ok(!failure, failure ? await describeFailure(failure) : "");

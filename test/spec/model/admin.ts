@@ -187,6 +187,7 @@ export const admin: Feature = (model) => {
   /**
    * http.md: a purge selects a task by its state when it reaches it. Before it reaches a later shard, the
    * cancel of a purged task may move its descendant there, or the task that waits for that one's key.
+   * The report of a purged child may likewise resume its parent.
    */
   function stillSelected(selected: readonly Task[]): Task[] {
     const isCanceledFirst = (task: Task, shard: number): boolean => {
@@ -197,6 +198,9 @@ export const admin: Feature = (model) => {
     return selected.filter((task) => {
       const { state = task.state } = model.shown(task) ?? {};
       if (state === task.state) return true;
+      const resumes = (child: Task) =>
+        child.shard < task.shard && isUnfinished(child) && parentOf(model, child)?.[0] === task;
+      if (task.state === "waiting" && selected.some(resumes)) return false;
       const key = model.settings(task.queue).ordered ? task.fields.fairnessKey : undefined;
       const sameKey = model.tasks.filter(
         (one) => key !== undefined && one.queue === task.queue && one.fields.fairnessKey === key,
