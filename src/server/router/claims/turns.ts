@@ -62,16 +62,23 @@ export class Turns {
       if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
       return wanted;
     };
-    const allow = (pool: { readonly lastToken: number }, turn: number) => {
+    const overdue: object[] = [];
+    const watch = (pool: { readonly lastToken: number }, turn: number) => {
       const wait = keys?.get(pool);
       if (turn > 0) keys?.delete(pool);
       else if (wait?.token !== pool.lastToken) {
         keys ??= new WeakMap();
         keys.set(pool, { sinceMs: this.deps.nowMs(), token: pool.lastToken });
-      } else if (this.deps.nowMs() - wait.sinceMs >= yieldMsMax) return 1;
+      } else if (this.deps.nowMs() - wait.sinceMs >= yieldMsMax) overdue.push(pool);
       return turn;
     };
-    const share = queue.limiter.share({ wantedOf, allow }, skippedKeys);
+    let share = queue.limiter.share({ wantedOf, allow: watch }, skippedKeys);
+    // A queue takes a key out of turn only if it has no other to serve.
+    if (share <= 0 && overdue.length > 0) {
+      const allow = (pool: object, turn: number) => (overdue.includes(pool) ? 1 : turn);
+      skippedKeys?.splice(0);
+      share = queue.limiter.share({ wantedOf, allow }, skippedKeys);
+    }
     if (share === Number.POSITIVE_INFINITY) return share;
     const nowMs = this.deps.nowMs();
     let { sinceMs, token } =
