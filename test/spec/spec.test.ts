@@ -33,6 +33,11 @@ test("a purge by state skips a parent that the purge of its child has resumed", 
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("a cancel that follows a retry reaches the descendants that it has revived", async () => {
+  const failure = await runSeed(113933957);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a retry that runs only the cleanup refuses a wait for good", async () => {
   const failure = await runSeed(670658054);
   ok(!failure, failure ? await describeFailure(failure) : "");

@@ -162,6 +162,8 @@ export function retryChildren(model: Model, parent: Task): void {
       child.isAbandoned = false;
       if (child.state === "completed" || rerun(model, [child]) === 0)
         finishWithChild(model, parent, step, child);
+      // A cancel that has followed the retry of the parent follows it to the child too.
+      else if (step.cancelReason) cancelForParent(model, child);
     }
   });
 }
