@@ -154,8 +154,8 @@ export function retryChildren(model: Model, parent: Task): void {
       const { child } = step;
       if (!child || isUnfinished(child) || parent.state === "deleted") continue;
       if (child.state === "deleted") {
-        stepsOf(parent).drop((other) => other === step);
-        restartHandler(model, parent);
+        const purged = { ...child, failureReason: null, result: undefined };
+        finishWithChild(model, parent, step, purged);
         continue;
       }
       step.isUnlinked = false;

@@ -203,7 +203,7 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
     else if (kind === "report") recordReport(steps, step, item);
     else if (kind === "retried") found.isRestarted = recordRetry(steps, step);
     else found.isRestarted = step.state === entryState.waiting;
-    // The handler invokes a child that is missing anew.
+    // The handler invokes a child anew that a restore has lost.
     return kind !== "missing" || !found.isRestarted;
   });
   if (!steps || !found.step) {

@@ -255,11 +255,16 @@ for (const shards of [1, 4]) {
       assert.equal(await node.states(child), "");
     });
 
-    scenario("of a parent invokes a purged child anew", async (tree, node) => {
+    scenario("of a parent replaces a purged child only with repeat", async (tree, node) => {
       const [parent, child] = await tree.failedFamily();
       await node.change("delete", child);
       await tree.retry(parent);
       await tree.settle();
+      assertHas(await tree.step(parent), { state: "failed", childId: child });
+      assert.match(String((await tree.step(parent))["error"]), /was purged.*with repeat/);
+      await tree.rethrow();
+      assert.match(String((await tree.retry(parent, { fromStep: "kid" }))["error"]), /repeat/);
+      await tree.retry(parent, { fromStep: "kid", repeat: true });
       assert.notEqual(await node.invoke(await node.claim("roots")), child);
     });
 
