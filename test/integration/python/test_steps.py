@@ -447,12 +447,34 @@ class StepTest(StepCase):
             self.assertEqual(handle.result(DEADLINE), "shipped")
             self.assertEqual(calls, ["charge", "ship", "ship"])
 
-    def test_a_state_that_cannot_be_stored_ends_only_its_loop(self):
+    def test_a_state_that_cannot_be_stored_fails_its_task_and_a_retry_continues(self):
+        calls, states = [], {"class": object(), "large": "x" * 5_000_000}
+
+        def handler(payload, context):
+            def body(state, round):
+                if state:
+                    return round.done("shipped")
+                round.step.run("ship", lambda: calls.append("ship"))
+                return states[payload]
+
+            try:
+                return context.step.loop("parcels", 0, body)
+            except Exception:
+                return context.step.cleanup.run("refund", lambda: calls.append("refund"))
+
+        self.work(handler)
+        for payload in list(states):
+            calls.clear()
+            handle = self.enqueue(payload)
+            self.assertRegex(str(self.failure_of(handle)), "'parcels' has run, but.*: state")
+            states[payload] = 1
+            self.client.tasks.retry(handle.id)
+            self.assertEqual(handle.result(DEADLINE), "shipped")
+            self.assertEqual(calls, ["ship"])
+
+    def test_a_result_type_does_not_make_any_value_storable(self):
         def handler(payload, context):
             step = context.step
-            with self.assertRaisesRegex(FailTask, "'d'.*: state"):
-                step.loop("d", 0, lambda state, round: "x" * 5_000_000)
-            step.sleep("replay", "1ms")
             state = step.loop("e", (Quote(date.min),), lambda state, round: round.done(state))
             step.run("c", lambda: state == (Quote(date.min),) and object(), result=object)
 

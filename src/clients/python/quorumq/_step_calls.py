@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from typing import Any, Generic, NoReturn, get_args
 from urllib.parse import quote
 
@@ -216,11 +217,11 @@ class StepCalls:
     ) -> Any:
         async with self._arguments("loop"):
             name = self._call_of(own, "loop").name
-        step: Json = {"name": name, "state": "running", "result": _encode(name, "state", initial)}
 
         async def checkpoint(rounds: int, value: Any, is_done: bool) -> Json:
             """Stores the state after some rounds, unless that has been done."""
-            result = _encode(name, "result" if is_done else "state", value)
+            async with self._storing_state():
+                result = _encode(name, "result" if is_done else "state", value)
             async with self._arguments("loop"):
                 fields = {"rounds": rounds, "result": result}
                 state = "completed" if is_done else "running"
@@ -228,13 +229,17 @@ class StepCalls:
                 item = Item("checkpoint", fields | {"done": is_done}, stored)
                 call = self._call_of(own, "loop", item)
             call.rounds = rounds
-            return await self._perform(call)
+            async with self._storing_state():
+                return await self._perform(call)
 
         if found := await self.on_loop(lambda: self.execution.enter_loop(name)):
             step = await checkpoint(found.get("rounds", 0), None, found["state"] == "completed")
         elif self.execution.is_beside_calls:
             # The steps of a round are dropped, so the loop itself must make a replay wait for it.
             step = await checkpoint(0, initial, False)
+        else:
+            async with self._storing_state():
+                step = {"name": name, "state": "running", "result": _encode(name, "state", initial)}
         while step["state"] == "running":
             number = step.get("rounds", 0)
             inner = replace(self, rounds=(*self.rounds, (name, number)))
@@ -248,6 +253,14 @@ class StepCalls:
             step = await checkpoint(number + 1, value.result if is_done else value, is_done)
         self.execution.rounds.pop(name, None)
         return _decode(None, step)
+
+    @asynccontextmanager
+    async def _storing_state(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except FailTask as error:
+            await self.on_loop(partial(self.execution.fail_loop, error))
+            raise
 
     async def awaited(self, value: Any, name: str) -> Any:
         """Returns the result of a function that may be a coroutine function."""

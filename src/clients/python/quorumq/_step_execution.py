@@ -208,6 +208,8 @@ class StepExecution:
         self._has_lost_attempt = False
         # The last stored step that a later outcome has overtaken.
         self._overtaken: str | None = None
+        # The error of a loop whose state cannot be stored.
+        self._loop_error: str | None = None
         self._rejections = 0
         self._changed = asyncio.Event()
         self._wake_at = math.inf
@@ -299,6 +301,13 @@ class StepExecution:
         step = self.log.steps.get(name)
         self.rounds[name] = (step or {}).get("rounds", 0)
         return step
+
+    async def fail_loop(self, error: FailTask) -> None:
+        """Fails the task if a loop's state cannot be stored. Returns if the loop must raise."""
+        if _is_unstorable(str(error)):
+            self._loop_error = str(error)
+            await self.until(self._is_compensating)
+            self._loop_error = None
 
     @property
     def is_beside_calls(self) -> bool:
@@ -704,6 +713,8 @@ class StepExecution:
         return bool(calls)
 
     async def _advance_calls(self) -> None:
+        if self._loop_error is not None and self._phase != "ended" and not self._is_compensating():
+            return await self._fail_with(self._loop_error)
         if self.is_probed:
             self._feign_refusals()
         # In a round that is being dropped, a branch could not finish what it began on an outcome.
@@ -946,7 +957,7 @@ class StepExecution:
         elif is_untaken(step):
             await self._take_signal(call, step)
         elif self._is_fatal(call, step):
-            return await self._fail_at(step)
+            return await self._fail_with(step["error"], step["name"])
         else:
             # Without the key, the attempt fails here. The handler would take it for an outcome.
             data_of(step, "result")
@@ -974,16 +985,17 @@ class StepExecution:
         """A step whose value cannot be stored has taken effect, so an `except` would undo the
         order that it has shipped. A compensation that has begun must finish, though."""
         text = step.get("error", "") if call.kind == "run" and step["state"] == "failed" else ""
-        if not (text.startswith("the step ") and _UNSTORABLE in text):
-            return False
-        compensates = any(one is not call and one.is_compensation for one in self._calls)
-        return self.log.ending is None and not (self.is_probed or compensates)
+        return _is_unstorable(text) and not self._is_compensating(call)
 
-    async def _fail_at(self, step: Json) -> None:
+    def _is_compensating(self, excepted: Call | None = None) -> bool:
+        compensates = any(one is not excepted and one.is_compensation for one in self._calls)
+        return self.log.ending is not None or self.is_probed or compensates
+
+    async def _fail_with(self, error: str, name: str | None = None) -> None:
         """Fails the task without its handler, once no step is running."""
         if not (self._attempts or self._changes):
-            await self._send("finish", {"name": step["name"], "outcome": "failed"})
-            self._leave(failure(FailTask(step["error"])))
+            await self._send("finish", {"name": name, "outcome": "failed" if name else "threw"})
+            self._leave(failure(FailTask(error)))
         elif not self._holds_for(_DRAIN_SECONDS):
             self._abort_work(includes_handler=False)
 
@@ -1262,8 +1274,12 @@ def unstorable(name: str, reason: str) -> FailTask:
     return FailTask(f"the step {name!r} {_UNSTORABLE}: {reason}")
 
 
+def _is_unstorable(error: str) -> bool:
+    return error.startswith("the step ") and _UNSTORABLE in error
+
+
 def _failure_of_rejected(operation: str, fields: Json, rejection: QuorumQError) -> Json:
-    """Returns the `fail` that replaces a `save`. A loop instead ends as if its body had raised."""
+    """Returns the `fail` that replaces a `save`. Raises the error of a `checkpoint`."""
     path = "result" if operation == "save" else "state"
     error = unstorable(fields["name"], re.sub(r"items\[\d+\]\.result", path, rejection.message))
     if operation != "save":

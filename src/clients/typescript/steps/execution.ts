@@ -38,7 +38,7 @@ import {
 } from "./link.ts";
 import { isInsideStep } from "./nesting.ts";
 import { currentBurst, inNextTurn } from "./next-turn.ts";
-import { failureOfRejected, hasUnstorableValue } from "./outcome-fields.ts";
+import { failureOfRejected, isUnstorableError } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -129,6 +129,8 @@ export class StepExecution implements StepListener {
   /** Why every call is rejected: the task was canceled without a cleanup. */
   private revocation: QuorumQError | null = null;
   private endingReason: Error | null = null;
+  /** The error of a loop whose state cannot be stored, until the task fails with it or the loop throws it. */
+  private loopError: FailTask | null = null;
   /** The last attempt that has failed under this lease. */
   private failed: { readonly call: Call; readonly error: unknown } | null = null;
   /** The events since the last load that may have changed steps. Nothing proceeds before the next. */
@@ -250,6 +252,16 @@ export class StepExecution implements StepListener {
   /** Whether a call that is made now follows other work, during which another call may end. */
   get isLateBesideCalls(): boolean {
     return !this.isInDeliveryTurn && this.lastDelivered !== "" && this.calls.size > 0;
+  }
+
+  /** Fails the task without its handler, as `isFatal` does. @throws the error, in a cleanup */
+  async failLoop(error: FailTask, promise: StepPromise): Promise<never> {
+    this.loopError = error;
+    await this.until(() => this.isCompensating() || this.revocation !== null || this.isDisposed);
+    this.loopError = null;
+    if (!this.isDisposed) throw error;
+    this.strand(promise);
+    return neverSettles();
   }
 
   exitLoop(name: string): void {
@@ -508,7 +520,7 @@ export class StepExecution implements StepListener {
 
   /** Whether the execution has a lease and current steps, and nothing rejects its calls. */
   private get isUsual(): boolean {
-    const isRejecting = this.revocation !== null || this.violation !== null;
+    const isRejecting = (this.revocation ?? this.violation ?? this.loopError) !== null;
     return this.parked === null && !isRejecting && this.unloaded === 0;
   }
 
@@ -960,19 +972,24 @@ export class StepExecution implements StepListener {
 
   /** A step whose value cannot be stored has taken effect. A `catch` would undo the order that it has shipped. */
   private isFatal(call: Call): boolean {
-    if (call.spec.kind !== "run" || !hasUnstorableValue(call.step as StoredStep)) return false;
-    // A compensation that has begun must finish.
-    return !this.refusesWork && !this.some((other) => other !== call && other.isCompensation);
+    const { state, error } = call.step as StoredStep;
+    if (call.spec.kind !== "run" || state !== "failed") return false;
+    return isUnstorableError(error) && !this.isCompensating(call);
   }
 
-  /** Fails the task without its handler, once no step is running. A retry continues at this step. */
-  private async failAt({ name, error = "" }: StoredStep): Promise<void> {
+  /** Whether a compensation has begun, which must finish. */
+  private isCompensating(except?: Call): boolean {
+    return this.refusesWork || this.some((call) => call !== except && call.isCompensation);
+  }
+
+  /** Fails the task without its handler, once no step is running. A retry continues where it has stopped. */
+  private async failWith(error = "", name?: string): Promise<void> {
     if (this.some((call) => call.isBusy)) {
       if (this.holdsFor(constants.clientStepDrainMs)) return;
       for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
       return;
     }
-    await this.link.send("finish", fieldsOf({ name, outcome: "failed" }));
+    await this.link.send("finish", fieldsOf({ name, outcome: name ? "failed" : "threw" }));
     this.leave({ kind: "error", error: new FailTask(error) });
     this.dispose();
   }
@@ -1045,6 +1062,8 @@ export class StepExecution implements StepListener {
   }
 
   private async advanceCalls(): Promise<void> {
+    if (this.loopError !== null && this.phase !== "closed" && !this.isCompensating())
+      return this.failWith(this.loopError.message);
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const due = this.inTurn([...this.calls].filter((call) => call.isDue && this.mayBegin(call)));
     if (due.some((call) => this.needsConfirmation(call))) {
@@ -1060,7 +1079,7 @@ export class StepExecution implements StepListener {
     const step = next.step as StoredStep;
     if (step.omitted) next.learn({ ...(await this.link.read(step.name)), omitted: false });
     else if (isUntaken(step)) await this.takeSignal(next, step);
-    else if (this.isFatal(next)) return this.failAt(step);
+    else if (this.isFatal(next)) return this.failWith(step.error, step.name);
     else return this.deliver(next);
     this.log.merge(next.step as StoredStep);
     this.changed();

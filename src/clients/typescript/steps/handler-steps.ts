@@ -37,7 +37,7 @@ import {
   type StepLink,
   type StoredStep,
 } from "./link.ts";
-import { type AttemptRules, stepValueJson } from "./outcome-fields.ts";
+import { type AttemptRules, isUnstorableError, stepValueJson } from "./outcome-fields.ts";
 import { attemptStep } from "./run-step.ts";
 import { markStepError, restoreError } from "./step-errors.ts";
 import { roundPrefix } from "./step-log.ts";
@@ -482,13 +482,22 @@ async function loop(
       ? perform(own, spec)
       : execution.perform({ ...spec, name, isCleanup, promise: null });
   };
+  const fail = (error: unknown) =>
+    error instanceof FailTask && isUnstorableError(error.message)
+      ? execution.failLoop(error, promise)
+      : Promise.reject(error);
   const stored = await execution.enterLoop(name, promise);
-  const json = stored ? undefined : stepValueJson(name, "state", initial);
-  let step: Pick<StoredStep, "state" | "rounds" | "result"> = stored
-    ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
-    : { state: "running", result: json && JSON.parse(json) };
-  // The steps of a round are dropped, so the loop itself must tell a replay to wait for it.
-  if (!stored && execution.isLateBesideCalls) step = await checkpoint(0, initial, false);
+  let step: Pick<StoredStep, "state" | "rounds" | "result">;
+  try {
+    const json = stored ? undefined : stepValueJson(name, "state", initial);
+    step = stored
+      ? await checkpoint(stored.rounds ?? 0, undefined, stored.state === "completed")
+      : { state: "running", result: json && JSON.parse(json) };
+    // The steps of a round are dropped, so the loop itself must tell a replay to wait for it.
+    if (!stored && execution.isLateBesideCalls) step = await checkpoint(0, initial, false);
+  } catch (error) {
+    return fail(error);
+  }
   while (step.state === "running") {
     const round = step.rounds ?? 0;
     const prefix = roundPrefix(name, round);
@@ -509,7 +518,11 @@ async function loop(
     }
     if (execution.isDropped(scope.rounds)) return neverSettles();
     const isDone = next instanceof LoopEnd;
-    step = await checkpoint(round + 1, isDone ? (next as LoopEnd).result : next, isDone);
+    try {
+      step = await checkpoint(round + 1, isDone ? (next as LoopEnd).result : next, isDone);
+    } catch (error) {
+      return fail(error);
+    }
   }
   execution.exitLoop(name);
   return decodeValue(step.result);

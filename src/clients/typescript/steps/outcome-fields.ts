@@ -7,7 +7,7 @@ import { FailTask, PostponeTask, RetryTask } from "../errors.ts";
 import { encodeValue } from "../values/encoding.ts";
 import { exceptionOf } from "../worker/exception.ts";
 import { failureTextOf } from "../worker/worker-task.ts";
-import { fieldsOf, type StoredStep } from "./link.ts";
+import { fieldsOf } from "./link.ts";
 import { errorDataOf } from "./step-errors.ts";
 
 /** The options of a step, with durations in seconds. */
@@ -48,9 +48,9 @@ function unstorable(name: string, reason: string): FailTask {
   return new FailTask(`the step "${name}" ${unstorableText}: ${reason}`);
 }
 
-/** Returns whether a step has failed only by its value, after its function had succeeded. */
-export function hasUnstorableValue({ state, error = "" }: StoredStep): boolean {
-  return state === "failed" && error.startsWith("the step ") && error.includes(unstorableText);
+/** Returns whether an error is only about a step's value, after its function had succeeded. */
+export function isUnstorableError(text = ""): boolean {
+  return text.startsWith("the step ") && text.includes(unstorableText);
 }
 
 /** Returns undefined for no value. @throws FailTask if it could not come back equal */
@@ -64,7 +64,7 @@ export function stepValueJson(name: string, path: string, value: unknown): strin
 
 /**
  * Returns the fields of the `fail` that replaces a `save` whose result the server has rejected.
- * @throws FailTask for a `checkpoint`, which ends its loop like an error of the body
+ * @throws FailTask for a `checkpoint`
  */
 export function failureOfRejected(
   taskId: string,

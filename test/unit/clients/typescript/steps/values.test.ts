@@ -235,12 +235,60 @@ describe("steps", () => {
     assert.deepEqual(calls, ["unship"]);
   });
 
-  test("a state that cannot be stored ends its loop like an error of the body", async (t) => {
-    const textOf = (error: unknown) => error instanceof FailTask && error.message;
-    const { handle } = await startTask(t, ({ step }) =>
-      step.loop("poll", "", () => "x".repeat(2e6)).catch(textOf),
-    );
-    assert.match(`${await handle.result()}`, /"poll" .*: state\b/u);
+  for (const [what, state] of [
+    ["of a class", new WeakMap()],
+    ["that is too large", "x".repeat(2e6)],
+  ] as const) {
+    test(`a state ${what} fails its task without a compensation, and a retry continues`, async (t) => {
+      const calls: string[] = [];
+      let next: unknown = state;
+      const { advance, client, handle } = await startTask(t, async ({ step }) => {
+        try {
+          const [outcome] = await Promise.all([
+            step.loop("parcels", 0 as unknown, async (_, { step, round, done }) => {
+              if (round > 0) return done("shipped");
+              await step.run("ship", () => calls.push("ship"));
+              return next;
+            }),
+            step.run("charge", () => realWork().then(() => calls.push("charge"))),
+          ]);
+          return outcome;
+        } catch {
+          return step.cleanup.run("refund", () => calls.push("refund") && "refunded");
+        }
+      });
+      await assert.rejects(handle.result(), /"parcels" .* cannot be stored: state\b/u);
+      await advance("1m");
+      next = 1;
+      await client.tasks.retry(handle.id);
+      assert.equal(await handle.result(), "shipped");
+      assert.deepEqual(calls.sort(), ["charge", "ship"]);
+    });
+  }
+
+  test("a state that cannot be stored fails a task that does not await its loop", async (t) => {
+    for (const isInitial of [true, false]) {
+      const { handle } = await startTask(t, async ({ step }) => {
+        void step.loop("poll", isInitial ? new WeakMap() : {}, () => new WeakMap());
+      });
+      await assert.rejects(handle.result(), /"poll" .* cannot be stored: state\b/u);
+    }
+  });
+
+  test("a state that cannot be stored does not cut off the cleanup of a cancel", async (t) => {
+    const calls: string[] = [];
+    const { advance, handle } = await startTask(t, async ({ step }) => {
+      try {
+        await step.sleep("wait", "1h");
+      } finally {
+        await step.cleanup.loop("poll", {}, () => new WeakMap()).catch(() => calls.push("catch"));
+        await step.cleanup.run("refund", () => calls.push("refund"));
+      }
+    });
+    await advance("1m");
+    await handle.cancel();
+    await assert.rejects(handle.result(), { state: "canceled" });
+    assert.deepEqual(calls, ["catch", "refund"]);
   });
 });
 
