@@ -1,13 +1,18 @@
 import asyncio
+import http.client
 import json
+import socket
 import subprocess
 import sys
 import threading
 import unittest
+import urllib.error
+from collections import namedtuple
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
+from types import MappingProxyType
 from unittest import mock
 
 import httpx
@@ -1659,6 +1664,32 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertEqual(restored(text="a=b&client_secret=hunter2").text, "")
         restored(headers={"Location": "/?code=hunter2"}, text='\ufeff{"password": "hunter2"}')
         self.assertEqual(restored(stream=httpx.ByteStream(b"unread")).content, b"")
+
+    def test_an_error_of_urllib_can_be_read(self):
+        def restored(body):
+            ours, theirs = socket.socketpair()
+            with ours, theirs:
+                theirs.sendall(b"HTTP/1.1 429 Busy\r\nRetry-After: 5\r\nSet-Cookie: hunter2\r\n\r\n" + body)
+                response = http.client.HTTPResponse(ours)
+                response.begin()
+                url = "http://a/b?k=hunter2"
+                with urllib.error.HTTPError(url, 429, "Busy", response.headers, response) as error:
+                    self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
+                    return self.restored(error)
+
+        with restored(b'{"reason": "busy", "api_key": "hunter2"}') as copy:
+            self.assertEqual((copy.code, copy.url, copy.headers["Retry-After"]), (429, "http://a/b", "5"))
+            self.assertEqual(json.load(copy), {"reason": "busy"})
+        with restored(b"") as stalled:
+            self.assertEqual((stalled.read(), stalled.headers["Retry-After"]), (b"", "5"))
+
+    def test_an_error_like_that_of_aiohttp_keeps_its_headers_and_its_request(self):
+        error = RuntimeError("no")
+        error.headers = MappingProxyType({"Retry-After": "5", "Set-Cookie": "hunter2"})
+        error.request_info = namedtuple("RequestInfo", "url method")(httpx.URL("http://a/b?k=hunter2"), "GET")
+        self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
+        copy = self.restored(error)
+        self.assertEqual((copy.headers["Retry-After"], copy.request_info.url), ("5", "http://a/b"))
 
     def test_only_loaded_subclasses_of_exception_are_restored(self):
         classes = ["this:Error", "subprocess:Popen", "builtins:SystemExit", "builtins:LookupError"]

@@ -5,6 +5,7 @@ that the handler takes the same branch in every execution. Restoring imports no 
 no `__init__`.
 """
 
+import io
 import json
 import re
 import sys
@@ -13,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, TypeVar
+from urllib.error import HTTPError
 
 from ._context import printable
 from ._records import Json
@@ -31,11 +33,13 @@ _CLASSES = 8
 _BYTES_MAX = 23 * 1024
 _BYTES = 18 * 1024
 _BODY_SIZE = 4096
+_BODY_SECONDS = 0.5
 _PARSED_BYTES = 1024 * 1024
 _SECRET_TEXT = re.compile(r"passw|secret|cookie|api[-_]?key|token|authorization", re.I)
 _HEADER = re.compile(r"content-type$|date$|retry-after$|.*(rate-?limit|request-id$)", re.I)
 # The properties of a response in requests and httpx.
 _RESPONSE = ("ok", "reason_phrase", "is_success", "is_error", "is_client_error", "is_server_error")
+_STREAM = ("hdrs", "fp", "file", "_closer")
 _CHAIN = 100
 _ORIGIN = "__quorumq_origin__"
 _PYDANTIC_ERROR = "pydantic_core._pydantic_core:ValidationError"
@@ -116,6 +120,10 @@ class _Copier:
         data = {"classes": classes, "name": type(error).__name__[:100], "message": message}
         self._left -= _bytes_of(data) + 64
         attributes = dict(_attributes_of(error))
+        if isinstance(error, HTTPError):
+            # `_response_in` copies its stream and its headers.
+            attributes = {name: one for name, one in attributes.items() if name not in _STREAM}
+            attributes["url"] = attributes["filename"] = _plain_url(error.filename)
         properties = self._members(attributes.items(), 0)
         args = self._items(error.args[:_CHAIN], 0)
         # Such as the response of an HTTP client.
@@ -125,13 +133,15 @@ class _Copier:
             if name not in properties and hasattr(value, "__dict__") and self._admits(name)
         }
         with suppress(Exception):
-            # In requests and httpx. The rest of a request may hold credentials.
-            name = "_request" if "_request" in attributes else "request"
+            # In httpx, requests and aiohttp. The rest of a request may hold credentials.
+            name = next(one for one in ("_request", "request", "request_info") if one in attributes)
             request = attributes[name]
-            url = re.sub(r"(?<=//)[^/]*@|[?#].*", "", str(request.url))
+            url = _plain_url(request.url)
             objects[name] = self._members({"method": request.method, "url": url}.items(), 0)
         more: dict[str, Any] = {"properties": _encoded(properties), "objects": objects}
         more["args"] = [encode_value(one, "") for one in args]
+        if "headers" not in properties and (response := _response_in(error)):
+            more["response"] = self._members(response.items(), _DEPTH - 1)
         if _PYDANTIC_ERROR in classes:
             more["validation"] = encode_value(self._validation(error), "")
         if depth < _CAUSES:
@@ -248,16 +258,39 @@ def _parts_of(value: Any) -> Json:
         return parts
     with suppress(Exception):
         parts |= {name: getattr(value, name) for name in _RESPONSE if hasattr(value, name)}
-        headers = value.headers.items()
-        parts["headers"] = {name.lower(): one for name, one in headers if _HEADER.match(name)}
+        parts["headers"] = _headers_of(value)
         # Reading `text` would download the rest of a stream.
         if isinstance(content := vars(value).get("_content"), bytes):
-            parts["text"] = _body_text(content[:_PARSED_BYTES].decode("utf-8-sig", "replace"))
+            parts["text"] = _body_text(content)
     return parts
 
 
-def _body_text(text: str) -> str:
+def _response_in(error: Any) -> Json:
+    """In urllib and aiohttp, the error itself stands for the response."""
+    parts: dict[str, Any] = {}
+    with suppress(Exception):
+        parts["headers"] = _headers_of(error)
+        if isinstance(error, HTTPError):
+            stream: Any = error.fp
+            if isinstance(stream, io.BytesIO):
+                return parts | {"text": _body_text(stream.getvalue())}
+            # This reads from the socket at most once, and may run on an event loop.
+            stream.fp.raw._sock.settimeout(_BODY_SECONDS)
+            parts["text"] = _body_text(stream.peek())
+    return parts
+
+
+def _plain_url(url: object) -> str:
+    return re.sub(r"(?<=//)[^/]*@|[?#].*", "", str(url))
+
+
+def _headers_of(response: Any) -> Json:
+    return {name.lower(): one for name, one in response.headers.items() if _HEADER.match(name)}
+
+
+def _body_text(content: bytes) -> str:
     """Returns the start of a body, without credentials. JSON remains valid."""
+    text = content[:_PARSED_BYTES].decode("utf-8-sig", "replace")
     try:
         body = json.loads(text)
     except ValueError:
@@ -341,6 +374,12 @@ def _instantiate(kind: type[Exception], data: Json) -> Exception:
         name: (_Response if "status_code" in one else SimpleNamespace)(**_decoded(one))
         for name, one in stored
     }
+    response = _Response(**data.get("response", {}))
+    if isinstance(error, HTTPError):
+        url, code, reason = (properties.get(name, "") for name in ("url", "code", "msg"))
+        HTTPError.__init__(error, url, code, reason, response.headers, io.BytesIO(response.content))
+    elif "response" in data:
+        objects["headers"] = response.headers
     for name, value in {**properties, **objects}.items():
         if not name.startswith("__"):
             with suppress(AttributeError, TypeError):  # It is read-only.
