@@ -133,6 +133,7 @@ export function reportToParent(model: Model, child: Task): void {
 export function reopen({ now }: Model, step: TaskStep): boolean {
   Object.assign(step, { state: "waiting", finishedAt: undefined, provisional: undefined });
   step.reopenedAt = now;
+  step.isReplaceable = false;
   if (step.kind !== "child") return step.kind !== "run" && step.until !== undefined;
   Object.assign(step, { childState: undefined, childFailureReason: undefined });
   Object.assign(step, { cancelReason: undefined, precedesCleanup: false, hasCompensated: false });
@@ -152,7 +153,13 @@ export function retryChildren(model: Model, parent: Task): void {
   later(model, () => {
     for (const step of stepsOf(parent).steps.filter(isPending)) {
       const { child } = step;
+      step.isReplaceable ||= stepsOf(parent).repeatedIn === model.step;
       if (!child || isUnfinished(child) || parent.state === "deleted") continue;
+      if (child.state === "deleted" && step.isReplaceable) {
+        stepsOf(parent).drop((other) => other === step);
+        restartHandler(model, parent);
+        continue;
+      }
       if (child.state === "deleted") {
         const purged = { ...child, failureReason: null, result: undefined };
         finishWithChild(model, parent, step, purged);

@@ -185,6 +185,7 @@ function needsForce(model: Model, task: Task, later: readonly TaskStep[]): boole
 function retry(model: Model, task: Task, body: Retry): Expected {
   const { fromStep, discardSignals, force, repeat } = body;
   if (wouldRepeat(task) && !repeat) return { code: "precondition_failed" };
+  if (repeat) stepsOf(task).repeatedIn = model.step;
   if (fromStep === undefined) return retryFinished(model, task, force);
   const own = stepsOf(task);
   const first = own.named(fromStep);

@@ -42,6 +42,8 @@ export interface TaskStep {
   held?: readonly string[];
   /** Whether the child has started over after it had completed. */
   isUnlinked?: boolean;
+  /** Whether a retry with `repeat` allows a new child in the place of a purged one. */
+  isReplaceable?: boolean;
   /** Until when the failed child needs its parent. */
   retainedUntil?: number;
   childState?: State | undefined;
@@ -115,6 +117,8 @@ class TaskSteps {
   changedByChildIn = -1;
   /** The `Model.step` of a retry that runs only its cleanup, and so does not concern its parent. */
   retriedForCleanupIn = -1;
+  /** The step of the test in which the task was retried with `repeat`. */
+  repeatedIn = -1;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;

@@ -162,6 +162,32 @@ function recordRetry(steps: TaskSteps, step: StepEntry): boolean {
   return true;
 }
 
+/** The `link` of a waiting step whose child may be replaced if it is missing. */
+const replaceable = 1;
+
+/** Called after a retry with `repeat`. It holds until the steps finish again. */
+export function allowNewChildren(steps: TaskSteps): void {
+  if (!steps.some(isWaitingChild)) return;
+  steps.update(isWaitingChild, (step) => void Object.assign(step, { link: replaceable }));
+  steps.commit();
+}
+
+const purgedOutcome = failedOutcome(
+  taskState.canceled,
+  "the child was purged, and a new one would repeat its work: retry the parent with repeat if that is intended",
+);
+
+/**
+ * Returns whether the handler invokes a missing child anew. A new child has new idempotency keys, so without
+ * `repeat` this holds only for one that has never reported, and which a restore has lost.
+ */
+function recordMissing(steps: TaskSteps, step: StepEntry, item: BacklogItem): boolean {
+  if (step.state !== entryState.waiting) return false;
+  if (linkOf(step).reports === 0 || step.link === replaceable) return true;
+  finishChildStep(steps, step, { ...item, ...purgedOutcome });
+  return false;
+}
+
 /** Commits steps that no longer match what the task's handler has seen, and runs that again. */
 function restartHandler(steps: TaskSteps): void {
   const { block, offset } = steps;
@@ -202,8 +228,7 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
     if (kind === "created") recordCreation(steps, step, item);
     else if (kind === "report") recordReport(steps, step, item);
     else if (kind === "retried") found.isRestarted = recordRetry(steps, step);
-    else found.isRestarted = step.state === entryState.waiting;
-    // The handler invokes a child anew that a restore has lost.
+    else found.isRestarted = recordMissing(steps, step, item);
     return kind !== "missing" || !found.isRestarted;
   });
   if (!steps || !found.step) {

@@ -20,6 +20,7 @@
  * | inbox  |            | unread signals     | position of the oldest | the bytes of all       |
  *
  * A step's lead is the time in ms for which its handler worked outside steps before it called the step.
+ * While a child's step waits, its link is 0 or `replaceable` (children.ts).
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { type Codec, field, recordOf } from "../../../common/base/codec.ts";

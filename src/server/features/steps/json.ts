@@ -44,7 +44,7 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
     : `${json},"resultBase64":"${value.toString("base64")}"}`;
 }
 
-function fieldsOfKind({ kind, subject, count, link, child }: StepEntry): string {
+function fieldsOfKind({ kind, state, subject, count, link, child }: StepEntry): string {
   switch (kind) {
     case entryKind.run:
       return `,"attempts":${count}`;
@@ -59,7 +59,9 @@ function fieldsOfKind({ kind, subject, count, link, child }: StepEntry): string 
     case entryKind.child:
       return (
         (subject === "" || child?.isPending ? "" : `,"childId":"${subject}"`) +
-        (link > 0 ? `,"childState":"${taskStates[link - 1]}"` : "") +
+        (link > 0 && state !== entryState.waiting
+          ? `,"childState":"${taskStates[link - 1]}"`
+          : "") +
         (count > 0 ? `,"childFailureReason":"${failureReasons[count - 1]}"` : "")
       );
     case entryKind.batch:

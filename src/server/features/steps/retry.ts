@@ -20,7 +20,7 @@ import type { State } from "../../../engine/queue/state/state.ts";
 import { appendLog } from "../../../engine/queue/state/task-history.ts";
 import { enqueueTasks, operations, retryTasks } from "../../../engine/queue/transition.ts";
 import { addToBacklog } from "./backlog.ts";
-import { releaseStep } from "./children.ts";
+import { allowNewChildren, releaseStep } from "./children.ts";
 import {
   endingFlags,
   reasonUnit,
@@ -114,6 +114,14 @@ export function retryOneTask(
   task: TaskPlace,
   options: RetryOptions,
 ): QueueError | null {
+  const { block, offset } = task;
+  const rejection = runAgain(state, task, options);
+  if (!rejection && options.repeats && stepFlagsOf(block, offset) & stepFlags.hasChildren)
+    allowNewChildren(new TaskSteps(state, block, offset));
+  return rejection;
+}
+
+function runAgain(state: State, task: TaskPlace, options: RetryOptions): QueueError | null {
   const { block, offset } = task;
   const current = block.get(col.STATE, offset);
   if (!options.repeats && wouldRepeat(state, block, offset)) return taskHasCompleted;

@@ -450,22 +450,14 @@ function release(steps: TaskSteps, { linkId }: BacklogItem): void {
   updateRetention(steps);
 }
 
-/** A new child would have another id, and so repeat the work of the first under new idempotency keys. */
-const purgedOutcome = failedOutcome(
-  taskState.canceled,
-  "the child cannot run again, because it was purged: to repeat its work in a new one, retry the parent from this step with repeat",
-);
-
 /** Processes an item from a step to its child. Returns the work that it took. */
 export function receiveFromParent(state: State, item: BacklogItem): number {
   const { kind, taskId, senderId, linkId } = item;
   if (kind === "create") return receiveCreate(state, item);
   const steps = stepsOfTask(state, taskId);
   if (kind === "watch") {
-    const reply = { taskId: senderId, senderId: taskId, linkId, reports: item.reports + 1 };
     if (steps) watch(steps, item);
-    else if (item.reports === 0) sendItem(state, { kind: "missing", ...reply });
-    else sendItem(state, { kind: "report", ...reply, ...purgedOutcome });
+    else sendItem(state, { kind: "missing", taskId: senderId, senderId: taskId, linkId });
   } else if (steps?.some(watcherOf(linkId))) (kind === "release" ? release : cancel)(steps, item);
   return steps?.work ?? 0;
 }

@@ -263,9 +263,22 @@ for (const shards of [1, 4]) {
       assertHas(await tree.step(parent), { state: "failed", childId: child });
       assert.match(String((await tree.step(parent))["error"]), /was purged.*with repeat/);
       await tree.rethrow();
-      assert.match(String((await tree.retry(parent, { fromStep: "kid" }))["error"]), /repeat/);
-      await tree.retry(parent, { fromStep: "kid", repeat: true });
+      await tree.retry(parent, { repeat: true });
+      await tree.settle();
       assert.notEqual(await node.invoke(await node.claim("roots")), child);
+    });
+
+    scenario("with repeat does not let a later one replace a child", async (tree, node) => {
+      const [parent, child] = await tree.failedFamily();
+      await tree.retry(parent, { repeat: true });
+      await tree.settle();
+      assertHas(await tree.step(parent), { state: "waiting", childState: undefined });
+      await node.finish(await node.claim("kids"), failure);
+      await tree.rethrow();
+      await node.change("delete", child);
+      await tree.retry(parent);
+      await tree.settle();
+      assertHas(await tree.step(parent), { state: "failed", childId: child });
     });
 
     scenario(
