@@ -22,7 +22,7 @@ const bugs: readonly Planted[] = [
     id: "PG3",
     what: "a branch that calls a step after other work does not end the suspension",
     file: execution,
-    find: "    if (this.some(isNew)) this.resume();\n",
+    find: "    if (this.some(isNew) || this.loopError !== null) this.resume();\n",
     put: "    if (this.some(isNew) && this.isFollowing) this.resume();\n",
   },
   {

@@ -488,7 +488,7 @@ class StepExecution:
         return not self._holds_for(quiet if self._are_idle() else _WORK_SECONDS)
 
     def _has_open_calls(self) -> bool:
-        if self._entering_loops > 0:
+        if self._entering_loops > 0 or self._loop_error is not None:
             return True
         return any(call.is_busy or self._is_wanted(call) for call in self._calls)
 

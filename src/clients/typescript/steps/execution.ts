@@ -129,8 +129,8 @@ export class StepExecution implements StepListener {
   /** Why every call is rejected: the task was canceled without a cleanup. */
   private revocation: QuorumQError | null = null;
   private endingReason: Error | null = null;
-  /** The error of a loop whose state cannot be stored, until the task fails with it or the loop throws it. */
-  private loopError: FailTask | null = null;
+  /** The loops whose states cannot be stored, until the task fails with an error or the loop throws it. */
+  private readonly loopErrors = new Map<StepPromise, FailTask>();
   /** The last attempt that has failed under this lease. */
   private failed: { readonly call: Call; readonly error: unknown } | null = null;
   /** The events since the last load that may have changed steps. Nothing proceeds before the next. */
@@ -256,12 +256,20 @@ export class StepExecution implements StepListener {
 
   /** Fails the task without its handler, as `isFatal` does. @throws the error, in a cleanup */
   async failLoop(error: FailTask, promise: StepPromise): Promise<never> {
-    this.loopError = error;
+    this.loopErrors.set(promise, error);
     await this.until(() => this.isCompensating() || this.revocation !== null || this.isDisposed);
-    this.loopError = null;
+    this.loopErrors.delete(promise);
     if (!this.isDisposed) throw error;
     this.strand(promise);
     return neverSettles();
+  }
+
+  /** The error of a loop with which the task must fail now. */
+  private get loopError(): FailTask | null {
+    if (this.loopErrors.size === 0 || this.phase === "closed" || this.isCompensating()) return null;
+    for (const [loop, error] of this.loopErrors)
+      if (this.phase === "open" || !StepPromise.hasLostRace(loop)) return error;
+    return null;
   }
 
   exitLoop(name: string): void {
@@ -1062,8 +1070,7 @@ export class StepExecution implements StepListener {
   }
 
   private async advanceCalls(): Promise<void> {
-    if (this.loopError !== null && this.phase !== "closed" && !this.isCompensating())
-      return this.failWith(this.loopError.message);
+    if (this.loopError !== null) return this.failWith(this.loopError.message);
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const due = this.inTurn([...this.calls].filter((call) => call.isDue && this.mayBegin(call)));
     if (due.some((call) => this.needsConfirmation(call))) {
@@ -1244,7 +1251,7 @@ export class StepExecution implements StepListener {
       call.isDue ||
       this.isDeliverable(call) ||
       (this.isWanted(call) && !this.suspendedOn?.has(call.spec.name));
-    if (this.some(isNew)) this.resume();
+    if (this.some(isNew) || this.loopError !== null) this.resume();
     const next = this.isFollowing && this.validating === 0 ? this.nextOutcome() : undefined;
     const step = next?.step;
     if (!next || !step || step.omitted || isUntaken(step) || this.isFatal(next)) return;

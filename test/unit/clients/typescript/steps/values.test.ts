@@ -275,6 +275,19 @@ describe("steps", () => {
     }
   });
 
+  test("a state that cannot be stored ends the suspension of its task", async (t) => {
+    const late = gate();
+    const { advance, handle } = await startTask(t, ({ step }) =>
+      Promise.all([
+        step.waitFor("approval"),
+        step.loop("poll", {}, () => late.opened.then(() => new WeakMap())),
+      ]),
+    );
+    while ((await handle.get()).state !== "waiting") await advance("1ms");
+    late.open();
+    await assert.rejects(handle.result(), /"poll" .* cannot be stored: state\b/u);
+  });
+
   test("a state that cannot be stored does not cut off the cleanup of a cancel", async (t) => {
     const calls: string[] = [];
     const { advance, handle } = await startTask(t, async ({ step }) => {
