@@ -839,6 +839,22 @@ class AsyncStepTest(StepCase):
         with self.assertWarnsRegex(RuntimeWarning, "never awaited"):
             self.run_with(handler, script)
 
+    def test_a_state_that_cannot_be_stored_fails_a_task_that_has_left_its_loop_behind(self):
+        branches = []
+
+        async def body(_, round):
+            await round.step.run("ship", lambda: 1)
+            return object()
+
+        async def handler(_, context):
+            branches.append(asyncio.ensure_future(context.step.loop("parcels", 0, body)))
+            await asyncio.sleep(0)
+
+        def script():
+            self.assertRegex(str(self.failure_of(self.enqueue())), "'parcels' has run, but")
+
+        self.run_with(handler, script)
+
     def test_a_refund_that_is_not_awaited_fails_the_task(self):
         effects, corrected = [], threading.Event()
 
@@ -1666,7 +1682,7 @@ class RestoredErrorTest(unittest.TestCase):
         self.assertEqual(restored(stream=httpx.ByteStream(b"unread")).content, b"")
 
     def test_an_error_of_urllib_can_be_read(self):
-        def restored(body):
+        def restored(body, before=lambda error: None):
             ours, theirs = socket.socketpair()
             with ours, theirs:
                 theirs.sendall(b"HTTP/1.1 429 Busy\r\nRetry-After: 5\r\nSet-Cookie: hunter2\r\n\r\n" + body)
@@ -1674,13 +1690,16 @@ class RestoredErrorTest(unittest.TestCase):
                 response.begin()
                 url = "http://a/b?k=hunter2"
                 with urllib.error.HTTPError(url, 429, "Busy", response.headers, response) as error:
-                    self.assertNotIn("hunter2", json.dumps(error_data_of(error)))
-                    return self.restored(error)
+                    before(error)
+                    data = json.dumps(error_data_of(error))
+                    self.assertNotIn("hunter2", data)
+                    return restore_error(json.loads(data))
 
-        with restored(b'{"reason": "busy", "api_key": "hunter2"}') as copy:
+        with restored(b'{"reason": "busy", "api_key": "hunter2"' + b" " * 9000 + b"}") as copy:
             self.assertEqual((copy.code, copy.url, copy.headers["Retry-After"]), (429, "http://a/b", "5"))
             self.assertEqual(json.load(copy), {"reason": "busy"})
-        with restored(b"") as stalled:
+            self.assertEqual((copy.getheader("retry-after"), copy.headers.get_content_charset()), ("5", None))
+        with restored(b"a", lambda error: error.read(1)) as stalled:
             self.assertEqual((stalled.read(), stalled.headers["Retry-After"]), (b"", "5"))
 
     def test_an_error_like_that_of_aiohttp_keeps_its_headers_and_its_request(self):

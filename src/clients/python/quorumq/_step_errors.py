@@ -9,9 +9,11 @@ import io
 import json
 import re
 import sys
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from http.client import HTTPMessage
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, TypeVar
 from urllib.error import HTTPError
@@ -122,7 +124,8 @@ class _Copier:
         attributes = dict(_attributes_of(error))
         if isinstance(error, HTTPError):
             # `_response_in` copies its stream and its headers.
-            attributes = {name: one for name, one in attributes.items() if name not in _STREAM}
+            kept = ((name, one) for name, one in attributes.items() if name not in _STREAM)
+            attributes = {name: one for name, one in kept if not callable(one)}
             attributes["url"] = attributes["filename"] = _plain_url(error.filename)
         properties = self._members(attributes.items(), 0)
         args = self._items(error.args[:_CHAIN], 0)
@@ -274,10 +277,20 @@ def _response_in(error: Any) -> Json:
             stream: Any = error.fp
             if isinstance(stream, io.BytesIO):
                 return parts | {"text": _body_text(stream.getvalue())}
-            # This reads from the socket at most once, and may run on an event loop.
-            stream.fp.raw._sock.settimeout(_BODY_SECONDS)
-            parts["text"] = _body_text(stream.peek())
+            parts["text"] = _body_text(_read_briefly(stream))
     return parts
+
+
+def _read_briefly(response: Any) -> bytes:
+    """Returns what arrives of a body in a short time, because this may run on an event loop."""
+    content, end = b"", time.monotonic() + _BODY_SECONDS
+    with suppress(Exception):
+        response.fp.raw._sock.settimeout(_BODY_SECONDS)
+        while len(content) < _PARSED_BYTES and time.monotonic() < end:
+            if not (part := response.read1(_PARSED_BYTES)):
+                break
+            content += part
+    return content
 
 
 def _plain_url(url: object) -> str:
@@ -285,7 +298,7 @@ def _plain_url(url: object) -> str:
 
 
 def _headers_of(response: Any) -> Json:
-    return {name.lower(): one for name, one in response.headers.items() if _HEADER.match(name)}
+    return {name.lower(): str(one) for name, one in response.headers.items() if _HEADER.match(name)}
 
 
 def _body_text(content: bytes) -> str:
@@ -370,14 +383,18 @@ def _instantiate(kind: type[Exception], data: Json) -> Exception:
     error = kind.__new__(kind, *args) if _is_group(kind) else kind.__new__(kind)
     object.__setattr__(error, "args", tuple(args))
     stored = data.get("objects", {}).items()
-    objects = {
+    objects: dict[str, Any] = {
         name: (_Response if "status_code" in one else SimpleNamespace)(**_decoded(one))
         for name, one in stored
     }
     response = _Response(**data.get("response", {}))
     if isinstance(error, HTTPError):
         url, code, reason = (properties.get(name, "") for name in ("url", "code", "msg"))
-        HTTPError.__init__(error, url, code, reason, response.headers, io.BytesIO(response.content))
+        headers = HTTPMessage()
+        for name, value in response.headers.items():
+            headers[name] = value
+        HTTPError.__init__(error, url, code, reason, headers, io.BytesIO(response.content))
+        objects["getheader"] = headers.get
     elif "response" in data:
         objects["headers"] = response.headers
     for name, value in {**properties, **objects}.items():
