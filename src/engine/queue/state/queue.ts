@@ -40,6 +40,8 @@ export class Tenant {
 export interface Rivalry<Rival = Queue> {
   /** Returns the number of tasks that claims want from another queue. The caller watches these queues for progress. */
   readonly wantedOf: (queue: Rival) => number;
+  /** Whether `wantedOf` must be called for every rival, and not only for those that decide the share. */
+  readonly visitsAll?: boolean;
   /** Receives the number of tasks that are the queue's turn among a key's permits, and returns how many may start. */
   readonly allow?: (pool: { readonly lastToken: number }, turn: number) => number;
 }

@@ -37,8 +37,12 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
   if (!limiter.limits.some(({ limiters }) => limiters.size > 1)) return share;
   const { wantedOf } = rivalry;
   const own = queueContender(limiter);
-  const hasHigherRivals = isOutranked(own, wantedOf);
-  const skipped = hasHigherRivals ? [] : keysDueToOthers(own, rivalry);
+  for (const { limiters } of rivalry.visitsAll ? limiter.limits : [])
+    Array.from(rivalsOf(own, limiters, queueContender, wantedOf));
+  const lowest = limiter.open.findIndex((count) => count > 0);
+  const hasHigherRivals = isOutranked(own, lowest, wantedOf);
+  const maySkip = !hasHigherRivals || !isOutranked(own, own.priority, wantedOf);
+  const skipped = maySkip ? keysDueToOthers(own, rivalry) : [];
   if (skipped === null || (skipped.length > 0 && !skippedKeys)) return 0;
   if (skipped.length > 0) share = skipped.reduce((open, key) => open - key.available, own.open);
   // A rival that has left all its keys to others would not use its turn.
@@ -49,10 +53,10 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
     share = Math.min(share, shareOfPool(pool, own, rivals, wantedOf));
   }
   skippedKeys?.push(...skipped.map(({ key }) => key));
-  if (!hasHigherRivals) return share;
+  if (hasHigherRivals) share = Math.min(share, own.open);
+  if (maySkip) return share;
   const keys = limiter.roundRobins[own.priority];
   // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
-  share = Math.min(share, own.open);
   let before = 0;
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
     const ofKey = shareOfKey(own, keyQueue, rivalry);
@@ -81,14 +85,13 @@ function keysDueToOthers(own: Contender, rivalry: Rivalry): KeyQueue[] | null {
   return due.length === 0 ? due : null;
 }
 
-/** Returns whether a queue with a higher priority than some of the own tasks may want the permits of a key. */
-function isOutranked(own: Contender, wantedOf: WantedOf): boolean {
-  const { open, keyQueues, limits } = own.limiter;
-  const lowest = open.findIndex((count) => count > 0);
+/** Returns whether a queue above this priority may want the permits of a key. */
+function isOutranked(own: Contender, ownPriority: number, wantedOf: WantedOf): boolean {
+  const { keyQueues, limits } = own.limiter;
   for (const { settings, limiters } of keyQueues.size > 0 ? limits : []) {
     if (settings?.perKey === undefined) continue;
     for (const { priority } of rivalsOf(own, limiters, queueContender, wantedOf))
-      if (priority > lowest) return true;
+      if (priority > ownPriority) return true;
   }
   return false;
 }

@@ -72,7 +72,9 @@ export class Turns {
       } else if (this.deps.nowMs() - wait.sinceMs >= yieldMsMax) overdue.push(pool);
       return turn;
     };
-    let share = queue.limiter.share({ wantedOf, allow: watch }, skippedKeys);
+    // Before it stops yielding, it makes sure that no rival has started a task.
+    const visitsAll = known !== undefined && this.deps.nowMs() - known.sinceMs >= yieldMsMax;
+    let share = queue.limiter.share({ wantedOf, allow: watch, visitsAll }, skippedKeys);
     // A queue takes a key out of turn only if it has no other to serve.
     if (share <= 0 && overdue.length > 0) {
       const allow = (pool: object, turn: number) => (overdue.includes(pool) ? 1 : turn);

@@ -235,6 +235,64 @@ for (const [what, priorities, keys, isPerKey] of [
   });
 }
 
+/**
+ * Returns the starts of each queue in two seconds. A worker claims again 2 ms after its task has settled.
+ * @param backlogs - by queue, the priorities and keys of its tasks, such as "5x 0y"
+ */
+function countStarts(
+  settings: LimitSettings,
+  backlogs: Record<string, string>,
+  { workers, taskMs }: { workers: number; taskMs: number },
+): number[] {
+  const h = new WaitersHarness();
+  const [shard] = h.shards;
+  const apply = shard.apply.bind(shard);
+  const claim = (queue: string) => h.claim({ queues: [queue], count: 1, waitMs: 60_000 });
+  apply({ kind: "setLimit", tenant, name: "api", settings: { concurrency: 0 } });
+  const queues = Object.entries(backlogs).map(([queue, tasks]) => {
+    apply({ kind: "setQueue", tenant, queue, settings: { limits: ["api"] } });
+    const all = tasks.split(" ").map((one) => shard.create(queue, 500, Number(one[0]), one[1]));
+    for (let i = 0; i < workers; i++) claim(queue);
+    return all[0] as WorkQueue;
+  });
+  const wake = () => queues.map((queue) => h.waiters.wake(shard.asShard, queue));
+  const started: string[] = [];
+  shard.apply = (command) => {
+    const result = apply(command);
+    for (const { block, offsets, leaseToken } of result.kind === "claimed" ? result.grants : []) {
+      const { blockKey: key, offset } = block.addressOf(offsets[0] as number);
+      const lease = { key, offset, token: leaseToken };
+      const items = [{ ...lease, op: "complete", ms: 0, result: null, error: "" } as const];
+      started.push(block.queue.name);
+      h.effects.timers.after(taskMs + 2, () => claim(block.queue.name));
+      h.effects.timers.after(taskMs, () => {
+        apply(toCommand({ kind: "settle", tenant, worker: "w", items }));
+        wake();
+      });
+    }
+    return result;
+  };
+  apply({ kind: "setLimit", tenant, name: "api", settings });
+  wake();
+  for (let ms = 0; ms < 2000; ms++) {
+    for (let n = shard.onTheWay.length; n > 0; n--) shard.answer();
+    h.effects.advance(1);
+  }
+  return queues.map(({ name }) => started.filter((queue) => queue === name).length);
+}
+
+test("two queues of the highest priority that alternate leave nothing to the lowest", () => {
+  const backlogs = { a: "0", b: "5", c: "9", d: "9" };
+  const starts = countStarts({ concurrency: 1 }, backlogs, { workers: 1, taskMs: 5 });
+  deepEqual(starts.slice(0, 2), [0, 0]);
+});
+
+test("tasks of a lower priority do not keep equal queues from sharing their keys", () => {
+  const settings = { concurrency: 1, perKey: { concurrency: 1 } };
+  const backlogs = { a: "5w 0w", b: "5x 5y 5z 0w", c: "5x 5y 5z 0w" };
+  deepEqual(countStarts(settings, backlogs, { workers: 5, taskMs: 50 }), [14, 13, 13]);
+});
+
 test("a claim that does not wait never yields", async () => {
   const { h, open, answer } = begin(9);
   h.claim({ queues: ["b"], waitMs: 0 });
