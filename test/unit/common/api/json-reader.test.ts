@@ -247,16 +247,17 @@ const hostile: readonly [name: string, piece: string, open: string, close: strin
 ];
 
 /**
- * Returns the best time of each function. The functions alternate, so that background load affects
- * all of them.
+ * Returns the best CPU time of each function. On a busy machine, the longer of two would be preempted in
+ * every round.
  */
 function leastMs(rounds: number, ...ways: readonly (() => void)[]): number[] {
   const least = ways.map(() => Number.POSITIVE_INFINITY);
   for (let round = 0; round < iterations(rounds); round++) {
     for (const [i, way] of ways.entries()) {
-      const started = performance.now();
+      const started = process.cpuUsage();
       way();
-      least[i] = Math.min(least[i] ?? 0, performance.now() - started);
+      const { user, system } = process.cpuUsage(started);
+      least[i] = Math.min(least[i] ?? 0, (user + system) / 1000);
     }
   }
   return least;
