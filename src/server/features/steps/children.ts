@@ -20,6 +20,7 @@ import {
   hasSubject,
   kindOf,
   ofKind,
+  replaceable,
   type StepEntry,
   waitingOf,
   withFlag,
@@ -161,9 +162,6 @@ function recordRetry(steps: TaskSteps, step: StepEntry): boolean {
   steps.reopen(step);
   return true;
 }
-
-/** The `link` of a waiting step whose child may be replaced if it is missing. */
-const replaceable = 1;
 
 /** Called after a retry with `repeat`. It holds until the steps finish again. */
 export function allowNewChildren(steps: TaskSteps): void {

@@ -20,7 +20,7 @@
  * | inbox  |            | unread signals     | position of the oldest | the bytes of all       |
  *
  * A step's lead is the time in ms for which its handler worked outside steps before it called the step.
- * While a child's step waits, its link is 0 or `replaceable` (children.ts).
+ * While a child's step waits, its link is 0 or `replaceable`.
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../../common/base/bytes.ts";
 import { type Codec, field, recordOf } from "../../../common/base/codec.ts";
@@ -75,6 +75,9 @@ export const lastingFlags =
   entryFlags.precedesCleanup |
   entryFlags.hasCompensated |
   entryFlags.isWaived;
+
+/** The `link` of a waiting step whose child may be replaced if it is missing. It is no STATE. */
+export const replaceable = 127;
 
 /** Why a step has canceled its child. */
 export const cancelReasons = { none: 0, handler: 1, timeout: 2, parent: 3 } as const;

@@ -6,7 +6,7 @@ import { type StepState, stepKinds, stepStates } from "../../../common/base/task
 import { decodeException } from "../../../engine/queue/state/task-exceptions.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
 import { endingOf, reasonUnit, stepFlags } from "./column.ts";
-import { entryFlags, entryKind, entryState, type StepEntry } from "./entry.ts";
+import { entryFlags, entryKind, entryState, replaceable, type StepEntry } from "./entry.ts";
 import { failureCodec } from "./failure.ts";
 import { decodeStepName } from "./names.ts";
 import type { ListedSignal, LoadedSteps } from "./queries.ts";
@@ -44,7 +44,7 @@ export function stepJson({ context }: HttpCall, step: StepEntry): string {
     : `${json},"resultBase64":"${value.toString("base64")}"}`;
 }
 
-function fieldsOfKind({ kind, state, subject, count, link, child }: StepEntry): string {
+function fieldsOfKind({ kind, subject, count, link, child }: StepEntry): string {
   switch (kind) {
     case entryKind.run:
       return `,"attempts":${count}`;
@@ -59,9 +59,7 @@ function fieldsOfKind({ kind, state, subject, count, link, child }: StepEntry): 
     case entryKind.child:
       return (
         (subject === "" || child?.isPending ? "" : `,"childId":"${subject}"`) +
-        (link > 0 && state !== entryState.waiting
-          ? `,"childState":"${taskStates[link - 1]}"`
-          : "") +
+        (link > 0 && link !== replaceable ? `,"childState":"${taskStates[link - 1]}"` : "") +
         (count > 0 ? `,"childFailureReason":"${failureReasons[count - 1]}"` : "")
       );
     case entryKind.batch:

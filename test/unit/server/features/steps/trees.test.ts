@@ -273,6 +273,9 @@ for (const shards of [1, 4]) {
       await tree.retry(parent, { repeat: true });
       await tree.settle();
       assertHas(await tree.step(parent), { state: "waiting", childState: undefined });
+      await node.finish(await node.claim("roots"), failure);
+      assertHas(await tree.step(parent), { state: "unfinished", childState: undefined });
+      await tree.retry(parent, { repeat: true });
       await node.finish(await node.claim("kids"), failure);
       await tree.rethrow();
       await node.change("delete", child);
