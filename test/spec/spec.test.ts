@@ -48,6 +48,11 @@ test("a start under another key does not prolong the wait for a key's permit", a
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("a task without a key takes no permit from one that waits for its key's turn", async () => {
+  const failure = await runSeed(943737507);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

@@ -67,7 +67,11 @@ export const fairness: Feature = (model) => {
       if (winner) misjudged.add(winner);
       const isOutranked = ({ priority }: Task) => priority <= (winner?.priority ?? -1);
       const isRival = (other: Task) =>
-        compete(task, other) && !mayFollow(other) && isForeseen(other) && !isOutranked(other);
+        compete(task, other) &&
+        model.rules.some((rules) => rules.sharePermits?.(task, other)) &&
+        !mayFollow(other) &&
+        isForeseen(other) &&
+        !isOutranked(other);
       const isBehind = (other: Task) =>
         other.priority === task.priority &&
         model.rules.some((rules) => rules.isKeyDueElsewhere?.(other));

@@ -74,6 +74,13 @@ class Limit {
     );
   }
 
+  /** Returns whether both tasks need a permit of the limit as a whole, or of the same key. */
+  isSharedBy(a: Task, b: Task): boolean {
+    const { fairnessKey: key } = a.fields;
+    const rules = [this.fields, ...(key === b.fields.fairnessKey ? [this.ruleOf(key)] : [])];
+    return this.covers(b) && rules.some((rule) => (rule.concurrency ?? rule.rate) !== undefined);
+  }
+
   windowsOf({ fields: { fairnessKey: key } }: Task): RateWindow[] {
     return [...new Set([undefined, key])].map((one) => this.windowOf(one));
   }
@@ -166,6 +173,8 @@ export const limits: Feature = (model) => {
 
     hasRate: (task) =>
       limitsOf(task).some((limit) => limit.windowsOf(task).some(({ hasRate }) => hasRate)),
+
+    sharePermits: (a, b) => limitsOf(a).some((limit) => limit.isSharedBy(a, b)),
 
     isKeyDueElsewhere: (task) => limitsOf(task).some((limit) => limit.isKeyDueElsewhere(task)),
 

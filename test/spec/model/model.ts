@@ -114,6 +114,8 @@ interface Rules {
   hasRate?(task: Task): boolean;
   /** Returns whether the next permit of the task's key may be due to another queue. */
   isKeyDueElsewhere?(task: Task): boolean;
+  /** Returns whether a permit that one task takes could have gone to the other. */
+  sharePermits?(a: Task, b: Task): boolean;
   /** Checks that a task may be delivered as it was, before its state changes. @throws Difference */
   checkDelivery?(task: Task, delivery: Delivery, choice: Choice): void;
   /** Returns the reads whose responses the feature needs in `Model.watched`, in every step. */
