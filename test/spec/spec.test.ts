@@ -53,6 +53,11 @@ test("a task without a key takes no permit from one that waits for its key's tur
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("a waiting claim serves its other queue while it yields to a recent empty claim", async () => {
+  const failure = await runSeed(943767329);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

@@ -22,6 +22,12 @@ function lastRivalClaim(model: Model, task: Task): number {
   return Math.max(0, ...model.tasks.filter(isRival).map((one) => missedAt.get(one) ?? 0));
 }
 
+/** limits.md: for how long a claim that has ended without a task competes for permits, in ms. */
+const demandMs = 1000;
+
+/** The claims that have ended without a task, with the times. */
+const emptyClaims = new WeakMap<Model, readonly (readonly [Claim, number])[]>();
+
 export interface ClaimFields {
   readonly queues?: readonly string[];
   readonly count?: number;
@@ -71,8 +77,21 @@ export class Claim {
     // A waiting claim takes the first task that appears, even if a better one follows at once.
     if (model.step !== this.step) return [];
     return this.startable().filter(
-      (task) => task.shard === shard && model.startDelay(task, false) === 0,
+      (task) => task.shard === shard && model.startDelay(task, false) === 0 && !this.mayYield(task),
     );
+  }
+
+  /** Returns whether the task's permit may be due to a queue whose worker has just got nothing. */
+  private mayYield(task: Task): boolean {
+    const { model } = this;
+    const recent = (emptyClaims.get(model) ?? []).filter(([, at]) => model.now <= at + demandMs);
+    const isAhead = (other: Task) =>
+      other.state === "ready" &&
+      other.priority >= task.priority &&
+      !this.wants(other) &&
+      recent.some(([claim]) => claim.wants(other)) &&
+      model.rules.some((rules) => rules.sharePermits?.(task, other));
+    return this.isWaiting && model.tasks.some(isAhead);
   }
 
   /** Checks that the claim may still be without a task. @throws Difference */
@@ -109,6 +128,7 @@ export class Claim {
     for (const task of model.tasks)
       if (task.state === "ready" && this.wants(task) && !model.hold(task)?.isCertain)
         missedAt.set(task, model.now);
+    emptyClaims.set(model, [...(emptyClaims.get(model) ?? []), [this, model.now]]);
     // A task that becomes ready at the very end of a wait may come too late.
     if (model.step === this.step) this.checkWaiting();
   }
