@@ -58,6 +58,11 @@ test("a waiting claim serves its other queue while it yields to a recent empty c
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
+test("a waiting backfill may follow the runs that fall due during an outage", async () => {
+  const failure = await runSeed(943787263);
+  ok(!failure, failure ? await describeFailure(failure) : "");
+});
+
 test("a difference is reduced to the steps and fields that cause it", async () => {
   const wrongRule: Feature = () => ({ holds: () => mustWait("nothing may start") });
   const failure = await runSeed(2, [...features, wrongRule]);

@@ -137,6 +137,11 @@ export class Schedule {
     );
   }
 
+  /** A server that is down notices nothing, so the runs that fall due meanwhile may start first. */
+  restarted(): void {
+    this.freeSince = null;
+  }
+
   update(): void {
     const { model, definition } = this;
     const { overlap = "allow", maxRuns = Number.POSITIVE_INFINITY } = definition;

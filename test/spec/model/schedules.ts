@@ -115,6 +115,10 @@ export const schedules: Feature = (model) => {
 
     futureTasks: () => [...all.values()].map(({ definition }) => definition),
 
+    restarted() {
+      for (const schedule of all.values()) schedule.restarted();
+    },
+
     update() {
       for (const schedule of all.values()) schedule.update();
     },
