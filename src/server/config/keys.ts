@@ -230,7 +230,7 @@ export const configKeys = {
   "peers.http": key(
     peerUrls(constants.shards),
     [],
-    "HTTP URLs advertised to clients: id=http://host:port,…",
+    "HTTP URLs advertised to clients: id=http://host:port,…, with https if TLS is required",
     { aliases: ["RAFT_PEER_HTTP_ADDRS"] },
   ),
   "peers.grpc": key(

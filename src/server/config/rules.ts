@@ -136,6 +136,12 @@ function memberRules(config: Config, files: ConfigFiles): readonly string[] {
     if (isDistributed && isLoopback(host) && redirectsRemoteClients)
       problems.push(`${key}: ${id} at ${host} is unreachable from other machines`);
   }
+  const plain = config.peers.http.filter(({ url }) => url.startsWith("http:")).map(({ id }) => id);
+  if (isEncrypted(config) && plain.length > 0) {
+    problems.push(
+      `peers.http: must use https:// for ${plain.join(", ")}, unless tls.mode is optional or off`,
+    );
+  }
   return problems;
 }
 

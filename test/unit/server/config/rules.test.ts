@@ -46,6 +46,11 @@ describe("TLS", () => {
     ],
     ["a cluster that trusts no CA", { ...raft, ...files }, /^tls\.ca: must be set in a cluster/],
     [
+      "a plaintext address of a port that requires TLS",
+      { ...raft, ...files, QUORUMQ_TLS_CA: "ca.pem", RAFT_PEER_HTTP_ADDRS: "n1=http://h:1" },
+      /^peers\.http: must use https:\/\/ for n1,/,
+    ],
+    [
       "certificates of clients that no CA signed",
       { ...files, QUORUMQ_TLS_CLIENTS: "optional" },
       /^tls\.clients: needs tls\.ca/,
