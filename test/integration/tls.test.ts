@@ -12,6 +12,7 @@ import {
   makeDirectory,
   runQuorumq,
   type Server,
+  startServer,
 } from "./process.ts";
 
 const directory = makeDirectory();
@@ -142,6 +143,23 @@ describe("one node", () => {
     writeFileSync(pem("n1"), cert);
     writeFileSync(pem("n1-key"), key);
   });
+});
+
+test("doctor trusts the cluster's CA, and presents the node's certificate", async () => {
+  const required = { QUORUMQ_TLS_CLIENTS: "required" };
+  const peer = await startServer(join(directory.path, "peer"), envOf("n2", required));
+  const own = `127.0.0.1:${await freePort()}`;
+  const { stdout } = await runQuorumq(["doctor"], {
+    ...envOf("n1"),
+    QUORUMQ_STORAGE_PATH: join(directory.path, "doctor"),
+    RAFT_ENABLED: "true",
+    RAFT_SELF_ID: "n1",
+    RAFT_BIND_ADDR: own,
+    RAFT_PEERS: `n1=${own},n2=127.0.0.1:1`,
+    RAFT_PEER_HTTP_ADDRS: `n2=${peer.url.replace("http:", "https:")}`,
+  });
+  await stop([peer]);
+  assert.match(stdout, /peer n2: https:\S+ is reachable/);
 });
 
 test("three nodes form a cluster; one without TLS takes part while TLS is optional", async () => {

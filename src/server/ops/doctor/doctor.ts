@@ -45,7 +45,8 @@ export async function runDoctor(argv: readonly string[]): Promise<void> {
   if (refusal) checks.push(refusal);
   else if (config !== null) {
     checks.push(...checkMachineFacts(config), ...(await checkClock()));
-    checks.push(...(await checkDisk(config.storage.path)), ...(await checkNetwork(config)));
+    const tls = hasTls(config) ? readTlsMaterial(config, createSystemFiles()) : undefined;
+    checks.push(...(await checkDisk(config.storage.path)), ...(await checkNetwork(config, tls)));
   }
   if (isJson) {
     const ok = checks.every(({ level }) => level !== "fail");

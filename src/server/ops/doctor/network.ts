@@ -4,9 +4,11 @@ import { once } from "node:events";
 import { get as getHttp, Agent as HttpAgent, type IncomingMessage } from "node:http";
 import { get as getHttps, Agent as HttpsAgent } from "node:https";
 import { connect as connectTo, createServer } from "node:net";
+import { rootCertificates } from "node:tls";
 import { fallbackHost } from "../../../common/base/listener.ts";
 import { packageVersion } from "../../../common/platform/package.ts";
 import { createClock } from "../../../common/platform/system.ts";
+import type { TlsMaterial } from "../../../common/platform/tls.ts";
 import type { Config } from "../../config/keys.ts";
 import { type Address, formatAddress } from "../../config/value-types.ts";
 import type { DoctorCheck } from "./checks.ts";
@@ -15,8 +17,14 @@ const waitMs = 2000;
 /** Larger clock skew is noticeable in ids, retention and logs. */
 const skewMs = 1000;
 
-/** @returns one check per listener and per peer */
-export async function checkNetwork(config: Config): Promise<readonly DoctorCheck[]> {
+/**
+ * @param tls - the node's certificates, if it has any
+ * @returns one check per listener and per peer
+ */
+export async function checkNetwork(
+  config: Config,
+  tls?: TlsMaterial,
+): Promise<readonly DoctorCheck[]> {
   const { http, grpc, metrics, raft, peers } = config;
   const listeners: (readonly [string, Address])[] = [
     ["http", http],
@@ -28,7 +36,7 @@ export async function checkNetwork(config: Config): Promise<readonly DoctorCheck
   const others = raft.enabled ? raft.peers.filter(({ id }) => id !== raft.selfId) : [];
   for (const { id, host, port } of others) checks.push(checkPeer(id, { host, port }));
   for (const { id, url } of peers.http) {
-    if (id !== raft.selfId) checks.push(checkPeerHttp(id, url));
+    if (id !== raft.selfId) checks.push(checkPeerHttp(id, url, tls));
   }
   return Promise.all(checks);
 }
@@ -92,22 +100,24 @@ async function textOf(response: IncomingMessage): Promise<string> {
  * Uses its own agents to connect directly. Node's global agents may use a proxy, which peer traffic
  * does not.
  */
-function getDirectly(url: URL): Promise<IncomingMessage> {
+function getDirectly(url: URL, tls?: TlsMaterial): Promise<IncomingMessage> {
+  // A proxy in front of a node may have a public certificate.
+  const trust = tls && { ...tls, ca: [...rootCertificates, tls.ca] };
   const signal = AbortSignal.timeout(waitMs);
   return new Promise((resolve, reject) => {
     const request =
       url.protocol === "https:"
-        ? getHttps(url, { signal, agent: new HttpsAgent() }, resolve)
+        ? getHttps(url, { signal, agent: new HttpsAgent(trust) }, resolve)
         : getHttp(url, { signal, agent: new HttpAgent() }, resolve);
     request.once("error", reject);
   });
 }
 
 /** Checks a peer's version, and its clock by the response's Date header (1 s resolution). */
-async function checkPeerHttp(id: string, url: string): Promise<DoctorCheck> {
+async function checkPeerHttp(id: string, url: string, tls?: TlsMaterial): Promise<DoctorCheck> {
   const name = `peer ${id}`;
   try {
-    const response = await getDirectly(new URL("/cluster/nodes", url));
+    const response = await getDirectly(new URL("/cluster/nodes", url), tls);
     // biome-ignore lint/style/noRestrictedGlobals: reads a header's time, no clock
     const theirMs = Date.parse(response.headers.date ?? "");
     const offsetMs = Math.abs(createClock().wallMs() - theirMs);
