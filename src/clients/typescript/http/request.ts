@@ -251,12 +251,13 @@ export class HttpRequester {
     let isInDoubt = false;
     /** The preferred node, once it has failed this request. It may still serve the others. */
     let avoided: string | null = null;
+    let probeMs: number = constants.clientProbeMs;
     for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
       request.observer?.onAttempt();
       const preferred: string | null = this.preferred;
       const base: string =
         preferred === null || preferred === avoided ? this.sender.endpointOf(attempts) : preferred;
-      const bounds = { deadlineMs: deadlineMs + workMs, signal: options.abortSignal };
+      const bounds = { deadlineMs: deadlineMs + workMs, probeMs, signal: options.abortSignal };
       const result = this.rejectPartial(request, await this.attempt(base, request, bounds));
       options.abortSignal?.throwIfAborted();
       if (result.kind === "responded" && result.status >= 200 && result.status < 300) {
@@ -268,6 +269,8 @@ export class HttpRequester {
         if (discovery !== undefined) await discovery;
         return { ...result, isInDoubt };
       }
+      // On a slow network, every node seems hung until the call waits long enough for one.
+      if (result.kind === "lost") probeMs = Math.min(2 * probeMs, constants.clientAckMs);
       const earlier: QuorumQError | undefined = last;
       last = errorOfAttempt(result);
       isInDoubt ||= request.changes && isAmbiguous(last.code);
@@ -377,7 +380,11 @@ export class HttpRequester {
   private attempt(
     base: string,
     request: RequestSpec,
-    bounds: { readonly deadlineMs: number; readonly signal: AbortSignal | undefined },
+    bounds: {
+      readonly deadlineMs: number;
+      readonly probeMs: number;
+      readonly signal: AbortSignal | undefined;
+    },
   ): Promise<HttpAttempt> {
     const { sender } = this;
     // If the request is safe to repeat, a hung node is abandoned in favor of another.
@@ -385,7 +392,7 @@ export class HttpRequester {
     const attemptMs = constants.clientAckMs + serverMs;
     const hasOthers = sender.endpoints.length > 1 || this.retryMs !== undefined;
     const mayMove = request.isRepeatable && hasOthers;
-    const probeAfterMs = mayMove ? constants.clientProbeMs + serverMs : undefined;
+    const probeAfterMs = mayMove ? bounds.probeMs + serverMs : undefined;
     const endMs = request.isRepeatable
       ? Math.min(bounds.deadlineMs, this.clock.monotonicMs() + attemptMs)
       : bounds.deadlineMs;

@@ -361,6 +361,15 @@ describe("a request that may be sent twice", () => {
     await client.tasks.enqueue("mail", 1, { idempotencyKey: "k" });
     assert.equal(other.seen.length, 0);
   });
+
+  test("succeeds if every node is too slow for the probe", async () => {
+    const slow = () =>
+      listen((_, response) => {
+        setTimeout(() => json(response, 200, created.body), 2.5 * constants.clientProbeMs);
+      });
+    const client = httpClient([(await slow()).url, (await slow()).url], { token: "t" });
+    await client.tasks.enqueue("mail", 1, { idempotencyKey: "k", timeoutMs: 20_000 });
+  });
 });
 
 test("a request that must not be sent twice keeps waiting for an unresponsive node", async () => {
