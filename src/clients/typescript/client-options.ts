@@ -20,8 +20,8 @@ export type ServerUrl = string | URL | readonly (string | URL)[];
 
 export interface ClientOptions {
   /**
-   * The token, or a function that returns one for tokens that expire. Omit it for a server without
-   * authentication. If the URL is omitted too, it defaults to the variable `QUORUMQ_TOKEN`.
+   * The token, or a function that returns one for tokens that expire. Without `clusters`, it defaults
+   * to the variable `QUORUMQ_TOKEN`.
    */
   readonly token?: TokenSource | undefined;
   /**
@@ -121,11 +121,8 @@ export function readClientArguments(first: unknown, second: unknown): readonly C
     ? checkOptions<AllOptions>(first, allNames)
     : { ...checkOptions(second as ClientOptions, optionNames), url: first as ServerUrl };
   if (clusters === undefined) {
-    if (url !== undefined && url !== null) return [settingsOf(undefined, url, shared)];
-    const fallback = environmentValue("QUORUMQ_URL") ?? defaultUrl;
-    return [
-      settingsOf(undefined, fallback, { token: environmentValue("QUORUMQ_TOKEN"), ...shared }),
-    ];
+    const target = url ?? environmentValue("QUORUMQ_URL") ?? defaultUrl;
+    return [settingsOf(undefined, target, { token: environmentValue("QUORUMQ_TOKEN"), ...shared })];
   }
   if (url !== undefined || shared.grpc !== undefined) {
     throw invalidArgument("clusters: set url and grpc for each cluster, not beside them");
