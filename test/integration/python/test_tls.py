@@ -8,6 +8,7 @@ from pathlib import Path
 from support import DEADLINE, until
 
 from quorumq import AsyncClient, Client, QuorumQError, Tls, task
+from quorumq._cluster import Cluster
 
 TRUST = Tls(ca="certs/ca.pem")
 TOKEN = Path("token").read_text()
@@ -28,6 +29,12 @@ class TlsTest(unittest.TestCase):
         with Client(tls=TRUST, token=TOKEN) as client:
             start = client.create_worker(tasks=[declaring]).start
             self.assertRaisesRegex(QuorumQError, "^permission_denied: .*role publisher", start)
+
+    def test_members_that_advertise_http_are_reached_with_tls(self):
+        cluster = Cluster("https://n1", TOKEN, TRUST, 1)
+        members = [{"http": "http://n1"}, {"http": "http://n2"}]
+        cluster.verify(cluster.current, {"clusterId": "c", "nodes": members})
+        self.assertEqual(list(cluster.nodes), ["https://n1", "https://n2"])
 
     def test_an_untrusted_node_is_an_immediate_error(self):
         with Client(token=TOKEN, timeout_seconds="1d") as client:

@@ -109,11 +109,15 @@ class Cluster:
         self._id, node.is_member = found, True
         nodes = {url: one for url, one in self.nodes.items() if one.is_configured or one is node}
         for member in listing.get("nodes", ()):
-            url = member.get("http", "").rstrip("/")
+            url = self.url_of(member.get("http", ""))
             if url.startswith(f"{self._scheme}://"):
                 nodes[url] = self.nodes.get(url) or Node(url, is_configured=False)
                 nodes[url].is_member = True
         self.nodes = nodes
+
+    def url_of(self, advertised: str) -> str:
+        """While TLS is optional, nodes advertise http, but accept TLS on the same port."""
+        return re.sub("^http:", f"{self._scheme}:", advertised.rstrip("/"))
 
     def new_idempotency_key(self) -> str:
         """Returns a random key. While a shard has no leader, the key names another one."""

@@ -202,7 +202,7 @@ class Transport:
             return (body, response.headers.get("etag")) if request.reads_etag else body
         error = _error_of_response(node, response, body)
         if error.code == "not_leader":
-            self._follow(node, str((body or {}).get("leader", "")).rstrip("/"), error)
+            self._follow(node, cluster.url_of(str((body or {}).get("leader", ""))), error)
         elif error.code in ("draining", "unknown_outcome"):
             cluster.leave(node)
         elif error.code == "no_leader":
