@@ -31,6 +31,8 @@ QUORUMQ_TOKEN_FILE, then a profile, then a node on this machine without a token.
 
 A duration is a number of seconds, or has units, as in 500ms, 5m or 1h30m.`;
 
+const globalOptionsHint = "\nquorumq --help lists the global options, such as --url and --tls-ca.";
+
 const exits = `
 Exit codes: 0 success, 1 failure, 4 not found, 5 conflict, 64 usage, 65 bad data, 66 no such file,
 69 server unavailable, 70 internal error, 71 out of system resources, 74 cannot write, 75 outcome
@@ -106,6 +108,7 @@ function createRoot(terminal: Terminal, version: string): Command {
     .option("--no-color", "disable colors, like NO_COLOR")
     .addOption(new Option("--token [text]").hideHelp())
     .addHelpText("after", exits)
+    .addHelpText("afterAll", ({ command }) => (command.parent ? globalOptionsHint : ""))
     .exitOverride()
     .showHelpAfterError()
     .configureHelp({ sortSubcommands: true, showGlobalOptions: false })
