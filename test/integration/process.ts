@@ -50,7 +50,7 @@ interface Spawned {
   readonly output: { stdout: string; stderr: string };
 }
 
-function spawnQuorumq(
+export function spawnQuorumq(
   args: readonly string[],
   env: Env,
   cwd?: string,

@@ -5,13 +5,16 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { type Client, type ClientTls, createClient } from "../../src/clients/typescript/index.ts";
 import { httpClient } from "../http-client.ts";
+import { DocumentBlocks } from "./document-blocks.ts";
 import {
   type Env,
   freePort,
+  freePorts,
   launchServer,
   makeDirectory,
   runQuorumq,
   type Server,
+  spawnQuorumq,
   startServer,
 } from "./process.ts";
 
@@ -189,6 +192,48 @@ test("three nodes form a cluster; one without TLS takes part while TLS is option
   await httpClient(first.url, { timeoutMs: deadlineMs }).tasks.enqueue("a", 1);
   assert.equal((await fetch(`${third.url}/readyz`)).status, 200);
   await stop(servers);
+});
+
+test("the cluster of cluster.md serves a client with one URL after that node is killed", async (t) => {
+  const folder = join(directory.path, "documented");
+  const names = ["n1=127.0.0.1", "n2=127.0.0.2", "n3=127.0.0.3"];
+  assert.equal((await runQuorumq(["certs", "--out", folder, ...names])).code, 0);
+  const write = (name: string, text: string) =>
+    writeFileSync(join(folder, name), text, { mode: 0o600 });
+  const token = "a-long-random-text-of-32-bytes-or-more";
+  write("tokens.yaml", `- {token: ${token}, subject: shop, roles: [producer]}`);
+  const { http, grpc, metrics: raft } = await freePorts();
+  const ports: Record<string, number> = { 8080: http, 9092: grpc, 7000: raft };
+  const example = new DocumentBlocks("src/docs/operations/cluster.md").take("yaml", "raft:");
+  const nodes = [1, 2, 3].map((n) => {
+    const own = example
+      .replaceAll(/(?<=selfId: n|quorumq\/n|(host: |addr: "|bindAddr: )10\.0\.0\.)1/gu, String(n))
+      .replaceAll(/8080|9092|7000/gu, (port) => String(ports[port]))
+      .replaceAll("10.0.0.", "127.0.0.")
+      .replaceAll("/etc/quorumq", folder)
+      .replace("bootstrap: true", `bootstrap: ${n === 1}`)
+      .replace("changeme", "0123456789abcdef".repeat(4));
+    write(`n${n}.yaml`, own);
+    return spawnQuorumq(["serve", "--config", join(folder, `n${n}.yaml`)], {
+      QUORUMQ_STORAGE_PATH: join(folder, `data${n}`),
+      QUORUMQ_METRICS_ADDR: "127.0.0.1:0",
+    });
+  });
+  t.after(async () => {
+    for (const { child } of nodes) child.kill("SIGKILL");
+    await Promise.all(nodes.map(({ ended }) => ended));
+  });
+  process.env["QUORUMQ_TOKEN"] = token;
+  const caFile = join(folder, "ca.pem");
+  const client = createClient(`https://127.0.0.1:${http}`, { tls: { caFile } });
+  delete process.env["QUORUMQ_TOKEN"];
+  t.after(() => client.close());
+  for (const n of [1, 2, 3])
+    await until("ready", async () => (await fetch(`http://127.0.0.${n}:${http}/readyz`)).ok);
+  const first = await client.tasks.enqueue("a", 1);
+  nodes[0]?.child.kill("SIGKILL");
+  await client.tasks.enqueue("a", 2);
+  assert.equal((await first.get()).state, "ready");
 });
 
 test("5.4-16: a node whose certificate cannot be used does not start", async () => {
