@@ -3,7 +3,7 @@
  * alone that are due to another queue with a waiting claim, on this node or on any other.
  */
 import type { Timers } from "../../../common/base/effects.ts";
-import type { WorkQueue, WorkSource } from "./work-source.ts";
+import { headPriority, type WorkQueue, type WorkSource } from "./work-source.ts";
 
 export interface TurnDeps {
   readonly timers: Timers;
@@ -30,7 +30,11 @@ interface Yield {
   readonly keys: WeakMap<object, Pick<Yield, "sinceMs" | "token">> | undefined;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
+  /** Its own `lastToken` when another queue last let it go first. */
+  readonly passedAt: number | undefined;
 }
+
+const lastTokenOf = (queue: WorkQueue) => queue.limiter?.lastToken ?? 0;
 
 export class Turns {
   private readonly deps: TurnDeps;
@@ -57,9 +61,11 @@ export class Turns {
     let rivalToken = 0;
     const known = this.yielding.get(queue);
     let keys = known?.keys;
+    let first = queue;
     const wantedOf = (other: WorkQueue) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
-      if (wanted > 0) rivalToken = Math.max(rivalToken, other.limiter?.lastToken ?? 0);
+      if (wanted > 0) rivalToken = Math.max(rivalToken, lastTokenOf(other));
+      if (wanted > 0 && this.goesBefore(other, first)) first = other;
       return wanted;
     };
     const overdue: object[] = [];
@@ -89,9 +95,37 @@ export class Turns {
         : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
     // It yields briefly from time to time, or a rival that has come back might never win a permit.
     if (share <= 0 && nowMs - sinceMs >= 2 * yieldMsMax) sinceMs = nowMs - yieldMsMax + retryMs;
-    this.yielding.set(queue, { source, sinceMs, token, keys, isCurrent: true });
+    this.yielding.set(queue, {
+      source,
+      sinceMs,
+      token,
+      keys,
+      isCurrent: true,
+      passedAt: known?.passedAt,
+    });
     this.schedule();
-    return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);
+    if (share > 0 || nowMs - sinceMs < yieldMsMax) return share;
+    if (first === queue) return 1;
+    this.passOn(first, sinceMs, queue.limiter.lastToken);
+    return share;
+  }
+
+  /**
+   * Returns whether a permit that its owner leaves unused is for `other`, which also yields here. That holds once
+   * for each of its starts, since it may not use the permit either.
+   */
+  private goesBefore(other: WorkQueue, queue: WorkQueue): boolean {
+    const waiting = this.yielding.get(other);
+    if (!waiting || waiting.passedAt === lastTokenOf(other)) return false;
+    return headPriority(other) === headPriority(queue) && lastTokenOf(other) < lastTokenOf(queue);
+  }
+
+  /** Lets a queue stop yielding, as the one whose last start has this token would have. */
+  private passOn(queue: WorkQueue, sinceMs: number, lastToken: number): void {
+    const known = this.yielding.get(queue) as Yield;
+    const token = Math.max(known.token, lastToken);
+    this.yielding.set(queue, { ...known, sinceMs, token, passedAt: lastTokenOf(queue) });
+    this.deps.timers.soon(() => this.deps.wake(known.source, queue));
   }
 
   private schedule(): void {

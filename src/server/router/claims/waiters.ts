@@ -28,7 +28,13 @@ import { ClaimDemand } from "./demand.ts";
 import { Turns } from "./turns.ts";
 import { tasksWantedBy, WaitLists } from "./wait-lists.ts";
 import { Waiter, type WaiterOwner } from "./waiter.ts";
-import { anyQueue, type RemoteWork, type WorkQueue, type WorkSource } from "./work-source.ts";
+import {
+  anyQueue,
+  headPriority,
+  type RemoteWork,
+  type WorkQueue,
+  type WorkSource,
+} from "./work-source.ts";
 
 export interface WaiterDeps {
   readonly timers: Timers;
@@ -689,12 +695,6 @@ interface Candidate {
   readonly share?: number;
   /** See `ClaimCommand.skippedKeys`. */
   readonly skippedKeys?: readonly string[] | undefined;
-}
-
-function headPriority(queue: WorkQueue): number {
-  let priority = 9;
-  while (priority > 0 && queue.open[priority] === 0) priority--;
-  return priority;
 }
 
 /** The queue settings that can hold back ready tasks. */

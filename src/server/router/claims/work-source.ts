@@ -187,3 +187,10 @@ export class WorkIndex {
 function isFilled(list: readonly unknown[]): boolean {
   return list.length > 0;
 }
+
+/** Returns the highest priority of which a task could start; 0 if there is none. */
+export function headPriority(queue: WorkQueue): number {
+  let priority = 9;
+  while (priority > 0 && queue.open[priority] === 0) priority--;
+  return priority;
+}

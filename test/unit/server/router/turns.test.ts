@@ -1,5 +1,5 @@
 /** Queues that have their own workers share the permits of a limit. */
-import { deepEqual, equal } from "node:assert/strict";
+import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../../src/common/base/brand.ts";
 import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
@@ -153,6 +153,25 @@ test("a claim yields to a worker on another node, but not for long", () => {
     answer();
   }
   deepEqual(answer(), [3, 0]);
+});
+
+test("equal queues take turns with the permits that a third leaves unused", () => {
+  const { h, open, wait, answer } = begin(9);
+  const [shard] = h.shards;
+  shard.apply({ kind: "setQueue", tenant, queue: "c", settings: { limits: ["api"] } });
+  const c = shard.create("c", 50, 0, "");
+  waitOnOtherNode(h, "b");
+  wait("a", 50);
+  wait("c", 50);
+  let permits = 0;
+  for (let ms = 0; ms < 460; ms += 20) {
+    const [ofA = 0] = answer();
+    if (ofA + c.leased === permits) open(++permits);
+    h.waiters.wake(shard.asShard, c);
+    h.effects.advance(20);
+  }
+  const [ofA = 0] = answer();
+  ok(ofA > 2 && Math.abs(ofA - c.leased) <= 1, `${ofA} and ${c.leased}`);
 });
 
 test("a higher priority that comes back gets the permits again", () => {
