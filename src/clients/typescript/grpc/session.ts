@@ -52,7 +52,7 @@ interface Connected {
 
 type State =
   | { readonly kind: "idle" }
-  | ({ readonly kind: "handshake"; readonly timer: TimerHandle } & Connected)
+  | ({ readonly kind: "handshake"; timer: TimerHandle } & Connected)
   | ({ readonly kind: "open"; readonly sinceMs: number; readonly nodeId: string } & Connected)
   | { readonly kind: "waiting"; readonly timer: TimerHandle }
   | { readonly kind: "closed" };
@@ -293,16 +293,22 @@ export class GrpcSession {
     const endpoint = endpoints.next();
     this.outage.begin();
     const late = new QuorumQError("timeout", `${endpoint}: no response to hello`);
-    const stream = open(endpoint, {
+    const startTimer = () =>
+      effects.timers.after(constants.clientHelloMs, () => {
+        stream.destroy();
+        this.onClosed(late);
+      });
+    const stream: OpenStream = open(endpoint, {
       event: (event) => this.receive(event),
       quiet: () => this.onQuiet(),
+      verified: () => {
+        state.timer.cancel();
+        state.timer = startTimer();
+      },
       ended: (error) => this.onClosed(error),
     });
-    const timer = effects.timers.after(constants.clientHelloMs, () => {
-      stream.destroy();
-      this.onClosed(late);
-    });
-    this.state = { kind: "handshake", stream, endpoint, timer };
+    const state = { kind: "handshake" as const, stream, endpoint, timer: startTimer() };
+    this.state = state;
     stream.write(hello(token));
   }
 

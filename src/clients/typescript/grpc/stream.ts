@@ -21,6 +21,8 @@ export interface GrpcStreamEvents {
   event(event: ServerEvent): void;
   /** Called repeatedly while nothing arrives on the connection, not even ping responses. */
   quiet?(): void;
+  /** Called when a discovered address has passed its check, and the stream begins to connect. */
+  verified?(): void;
   /** Called once when the stream closes, unless `destroy` was called first. */
   ended(error: QuorumQError): void;
 }

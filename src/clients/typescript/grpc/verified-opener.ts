@@ -24,6 +24,7 @@ export function verifiedOpener(open: StreamOpener, discovery: GrpcDiscovery): St
     const unsent: Buffer[] = [];
     const start = () => {
       if (isAbandoned) return;
+      events.verified?.();
       stream = open(endpoint, events);
       for (const frame of unsent) stream.write(frame);
     };

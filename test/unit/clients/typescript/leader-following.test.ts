@@ -261,6 +261,28 @@ describe("a producer", () => {
     assert.equal(second.created.size, 1);
   });
 
+  test("has the whole time for the hello after a slow check of the address", async () => {
+    first.isDeaf = true;
+    const effects = new ManualEffects();
+    let checks = 0;
+    const discovery: GrpcDiscovery = {
+      addresses: () => endpoints,
+      homeOf: () => undefined,
+      async verify() {
+        if ((await Promise.resolve(++checks)) === 1) effects.advance(constants.clientHelloMs - 1);
+      },
+    };
+    const producer = openProducer({ endpoints, discovery, effects });
+    open.push(producer);
+    const call = producer.enqueue("mail", 1);
+    await first.until(() => first.hellos.length === 1);
+    effects.advance(constants.clientHelloMs - 1);
+    const checksInTime = checks;
+    effects.advance(1 + constants.clientBackoffMs);
+    await call;
+    assert.equal(checksInTime, 1);
+  });
+
   test("tracks the shards that its node leads", async () => {
     first.shards = 4;
     const producer = produce();

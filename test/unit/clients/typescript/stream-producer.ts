@@ -7,7 +7,7 @@ import { StreamProducer } from "../../../../src/clients/typescript/producer/stre
 import { createClientEffects } from "../../../../src/clients/typescript/system.ts";
 
 export function openProducer(options: ProducerStreamOptions) {
-  const effects = createClientEffects();
+  const effects = options.effects ?? createClientEffects();
   const producer = new StreamProducer({ effects }, (events) =>
     createProducerStream({ ...options, effects, events }),
   );
