@@ -30,6 +30,7 @@ from quorumq import (
     _engine,
     _lease,
     _step_batcher,
+    _step_calls,
     _step_execution,
     task,
 )
@@ -1461,6 +1462,38 @@ class AsyncStepTest(StepCase):
 
         with mock.patch.object(_lease.Lease, "park", side_effect=AssertionError):
             self.run_with(handler, script)
+
+    def test_a_cancel_lets_a_running_function_finish_unless_it_takes_long(self):
+        trail = []
+
+        async def handler(payload, context):
+            async def ship():
+                trail.append("ship")
+                while payload == "endless" or not context.abort_reason:
+                    await asyncio.sleep(0.01)
+                await asyncio.sleep(0)
+                return "shipped"
+
+            try:
+                return await context.step.run("ship", ship)
+            except Exception:
+                await context.step.cleanup.run("refund", lambda: trail.append("refund"))
+                raise
+
+        def canceled(payload):
+            trail.clear()
+            handle = self.enqueue(payload)
+            until(lambda: trail)
+            handle.cancel()
+            return handle
+
+        def script():
+            self.assertEqual((canceled("short").result(DEADLINE), trail), ("shipped", ["ship"]))
+            with mock.patch.object(_step_calls, "_CANCEL_GRACE_SECONDS", 0.05):
+                self.assertEqual(self.failure_of(canceled("endless")).state, "canceled")
+            self.assertEqual(trail, ["ship", "refund"])
+
+        self.run_with(handler, script)
 
     def test_a_branch_that_works_outside_steps_gets_to_its_next_step(self):
         asked, suspended = [], threading.Event()

@@ -59,6 +59,9 @@ T = TypeVar("T", default=Any)
 
 logger = logging.getLogger("quorumq.worker")
 
+# How long an async function may continue after its task was canceled. If it were interrupted while
+# a service responds, the handler would compensate for an order that has been shipped.
+_CANCEL_GRACE_SECONDS = 10
 _NAME = re.compile(r"(?!\.\.?$)[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME_BYTES = 255
 _DAY_SECONDS = 86_400
@@ -370,10 +373,20 @@ class StepCalls:
     ) -> Item | None:
         """In a task of its own, an aborted function is canceled without its caller."""
         job = asyncio.create_task(self._item_of(attempt, function, schema))
-        attempt.signal.on_abort = job.cancel
+
+        def cancel_job() -> None:
+            left = min(_CANCEL_GRACE_SECONDS, attempt.ends_at - time.monotonic())
+            if attempt.signal.reason == "canceled":
+                job.get_loop().call_later(left, job.cancel)
+            else:
+                job.cancel()
+
+        attempt.signal.on_abort = cancel_job
         try:
             await asyncio.wait([job])
         except asyncio.CancelledError:
+            if attempt.signal.reason == "canceled":
+                job.cancel()
             attempt.signal.abort("closed")
             try:
                 await asyncio.wait([job])
