@@ -1212,7 +1212,8 @@ export class StepExecution implements StepListener {
     const fields = fieldsOf({ names, name, tentative: true, coalesce: coalesce || undefined });
     const delayMs = failed ? Math.max(0, this.msUntil(failed.call)) : 0;
     this.suspendedOn = new Set(names);
-    this.leave({ kind: "suspend", fields, retry: failed && { error: failed.error, delayMs } });
+    const retry = failed && { name: failed.call.spec.name, error: failed.error, delayMs };
+    this.leave({ kind: "suspend", fields, retry });
   }
 
   private msUntil({ step }: Call): number {

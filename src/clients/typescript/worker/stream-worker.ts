@@ -737,7 +737,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       const retry = departure.kind === "suspend" ? departure.retry : null;
       if (retry !== null) {
         const fields = { err: this.loggable(retry.error), ...logFieldsOf(held.task) };
-        this.logger.warn(fields, `attempt of a step failed: ${describeThrown(retry.error)}`);
+        const reason = describeThrown(retry.error);
+        this.logger.warn(fields, `attempt of the step "${retry.name}" failed: ${reason}`);
       }
       this.releaseSlot(held, undefined, { kind: "suspend" });
       if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
