@@ -57,8 +57,8 @@ export class Schedule {
   /** The last ten tasks and older unfinished ones. Those in `done` do not count if retried. */
   private tasks: Task[] = [];
   private readonly done = new Set<Task>();
-  /** Those that a manual run may have found completed while it waited for others. */
-  private readonly mayBeDone = new Set<Task>();
+  /** Those that a waiting manual run may have found completed, and whether it still waited for others. */
+  private readonly mayBeDone = new Map<Task, boolean>();
   /** Since when nothing keeps the next waiting run from starting. */
   private freeSince: number | null = null;
   private readonly model: Model;
@@ -200,9 +200,14 @@ export class Schedule {
     const [run] = this.waiting;
     if (!run || (this.isHeld && !this.isPaused && (this.due[0] as number) <= run.at)) return;
     if (isAtOnce) this.findCompleted();
-    for (const task of this.tasks) if (task.state === "completed") this.mayBeDone.add(task);
+    const hasOthers = this.unfinished().length > 0;
+    for (const task of this.tasks)
+      if (task.state === "completed")
+        this.mayBeDone.set(task, hasOthers || this.mayBeDone.get(task) === true);
+    // Without others it would have started at once, and not only after the retried task has ended.
     if (this.model.findNew(this.newTask(run.at, run.isBackfill)))
-      for (const task of this.mayBeDone) this.done.add(task);
+      for (const [task, hadOthers] of this.mayBeDone)
+        if (hadOthers || isUnfinished(task)) this.done.add(task);
     if (this.unfinished().length > 0) this.freeSince = null;
     else if (isAtOnce || this.notices(run.at, run.isBackfill)) {
       this.findCompleted();
