@@ -16,51 +16,33 @@ test("the product does what the reference says, with one shard and with four", a
   }
 });
 
-test("a workflow does not revive a task whose child has compensated since its cancel", async () => {
-  const failure = await runSeed(190372589);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
+/** Seeds that have shown a difference. */
+const regressions = [
+  [190372589, "a workflow does not revive a task whose child has compensated since its cancel"],
+  [113954354, "a purge by state skips a parent that the purge of its child has resumed"],
+  [113933957, "a cancel that follows a retry reaches the descendants that it has revived"],
+  [670658054, "a retry that runs only the cleanup refuses a wait for good"],
+  [569432139, "a start under another key does not prolong the wait for a key's permit"],
+  [943737507, "a task without a key takes no permit from one that waits for its key's turn"],
+  [943767329, "a waiting claim serves its other queue while it yields to a recent empty claim"],
+  [943787263, "a waiting backfill may follow the runs that fall due during an outage"],
+  [942942667, "equal queues share the permits that a third leaves unused"],
+  [52921351, "each kind of claim has its own round robin"],
+  [52911462, "a retried task is unfinished if no run has found it completed"],
+] as const;
+
+for (const [seed, name] of regressions) {
+  test(name, async () => {
+    const failure = await runSeed(seed);
+    ok(!failure, failure ? await describeFailure(failure) : "");
+  });
+}
 
 test("a purge by state skips a task that its own cancel has moved in a later shard", async () => {
   for (const seed of [670657758, 670667600]) {
     const failure = await runSeed(seed);
     ok(!failure, failure ? await describeFailure(failure) : "");
   }
-});
-
-test("a purge by state skips a parent that the purge of its child has resumed", async () => {
-  const failure = await runSeed(113954354);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a cancel that follows a retry reaches the descendants that it has revived", async () => {
-  const failure = await runSeed(113933957);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a retry that runs only the cleanup refuses a wait for good", async () => {
-  const failure = await runSeed(670658054);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a start under another key does not prolong the wait for a key's permit", async () => {
-  const failure = await runSeed(569432139);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a task without a key takes no permit from one that waits for its key's turn", async () => {
-  const failure = await runSeed(943737507);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a waiting claim serves its other queue while it yields to a recent empty claim", async () => {
-  const failure = await runSeed(943767329);
-  ok(!failure, failure ? await describeFailure(failure) : "");
-});
-
-test("a waiting backfill may follow the runs that fall due during an outage", async () => {
-  const failure = await runSeed(943787263);
-  ok(!failure, failure ? await describeFailure(failure) : "");
 });
 
 test("a difference is reduced to the steps and fields that cause it", async () => {

@@ -156,7 +156,12 @@ export class Claim {
       const leftWaiting =
         this.isWaiting && i === 0 ? waiting.flatMap((claim) => claim.startable()) : [];
       for (const rules of model.rules)
-        rules.checkDelivery?.(task, delivery, { tasks: tasks as Task[], passedOver, leftWaiting });
+        rules.checkDelivery?.(task, delivery, {
+          queues: fields.queues,
+          tasks: tasks as Task[],
+          passedOver,
+          leftWaiting,
+        });
       const ms = toMs(fields.leaseSeconds ?? model.option(task.fields, "leaseSeconds"));
       const { leaseToken: token } = delivery;
       task.leases.push({ token, startedAt: model.now, ms, worker: fields.workerId ?? "" });

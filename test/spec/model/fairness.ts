@@ -11,8 +11,8 @@ const yieldMs = 250 + 20;
 const costOf = ({ fields }: Task) => fields.cost ?? 1;
 
 export const fairness: Feature = (model) => {
-  /** By queue: how often each other queue has taken a permit that it waited for, since its turn. */
-  const passed = new Map<string, Map<string, number>>();
+  /** By queue: the round robins by which each other queue has taken a permit that it waited for, since its turn. */
+  const passed = new Map<string, Map<string, readonly string[]>>();
   /** By queue: the cost of the task that has started last, which is expected of the next. */
   const lastCosts = new Map<string, number>();
   /** The tasks that have cost more than was expected, so that another task has used their turn. */
@@ -42,7 +42,7 @@ export const fairness: Feature = (model) => {
       return isWaiting && hasRival ? yieldMs : 0;
     },
 
-    checkDelivery(task, _delivery, { leftWaiting }) {
+    checkDelivery(task, _delivery, { queues, leftWaiting }) {
       // Between shards, fairness is a matter of time, which the liveness check bounds.
       // A waiting claim takes the first task that appears, even if a better one follows at once.
       // Only delays that end together are certain to make their tasks ready in one command.
@@ -84,10 +84,12 @@ export const fairness: Feature = (model) => {
           (other) => other.queue === queue && other.priority >= task.priority,
         );
         if (!rival) continue;
-        const counts = passed.get(queue) ?? new Map<string, number>();
-        const count = (counts.get(task.queue) ?? 0) + 1;
-        passed.set(queue, counts.set(task.queue, count));
-        if (rival.priority === task.priority && count <= 2) continue;
+        const byQueue = passed.get(queue) ?? new Map<string, readonly string[]>();
+        const roundRobin = !queues ? "all" : queues.includes(queue) ? "named" : "limit";
+        const passes = [...(byQueue.get(task.queue) ?? []), roundRobin];
+        passed.set(queue, byQueue.set(task.queue, passes));
+        const isFair = passes.length <= 2 || new Set(passes).size === passes.length;
+        if (rival.priority === task.priority && isFair) continue;
         throw new Difference(
           "fairness",
           `${task.name} took the permit that ${rival.name} waited for`,

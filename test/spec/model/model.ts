@@ -57,6 +57,8 @@ export interface Delivery {
 
 /** What the product chose for one claim. */
 interface Choice {
+  /** The queues that the claim names; undefined = all. */
+  readonly queues: readonly string[] | undefined;
   readonly tasks: readonly Task[];
   /** The tasks that the claim asked for and did not get, although nothing holds them back. */
   readonly passedOver: readonly Task[];
