@@ -27,6 +27,7 @@ const regressions = [
   [943767329, "a waiting claim serves its other queue while it yields to a recent empty claim"],
   [943787263, "a waiting backfill may follow the runs that fall due during an outage"],
   [942942667, "equal queues share the permits that a third leaves unused"],
+  [52981389, "a permit that a queue leaves unused goes to the next priority"],
   [52921351, "each kind of claim has its own round robin"],
   [52911462, "a retried task is unfinished if no run has found it completed"],
 ] as const;

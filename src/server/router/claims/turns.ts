@@ -32,6 +32,8 @@ interface Yield {
   isCurrent: boolean;
   /** Its own `lastToken` when another queue last let it go first. */
   readonly passedAt: number | undefined;
+  /** The queues that it has let go first since `sinceMs`. Their starts do not make it yield anew. */
+  passedTo: WeakSet<WorkQueue> | undefined;
 }
 
 const lastTokenOf = (queue: WorkQueue) => queue.limiter?.lastToken ?? 0;
@@ -64,8 +66,9 @@ export class Turns {
     let first = queue;
     const wantedOf = (other: WorkQueue) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
-      if (wanted > 0) rivalToken = Math.max(rivalToken, lastTokenOf(other));
-      if (wanted > 0 && this.goesBefore(other, first)) first = other;
+      if (wanted <= 0) return 0;
+      if (!known?.passedTo?.has(other)) rivalToken = Math.max(rivalToken, lastTokenOf(other));
+      if (this.goesBefore(other, first)) first = other;
       return wanted;
     };
     const overdue: object[] = [];
@@ -89,24 +92,20 @@ export class Turns {
     }
     if (share === Number.POSITIVE_INFINITY) return share;
     const nowMs = this.deps.nowMs();
-    let { sinceMs, token } =
+    const { lastSharedToken } = queue.limiter;
+    let { sinceMs, token, passedTo } =
       known && rivalToken <= known.token
         ? known
-        : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
+        : { sinceMs: nowMs, token: Math.max(rivalToken, lastSharedToken), passedTo: undefined };
     // It yields briefly from time to time, or a rival that has come back might never win a permit.
     if (share <= 0 && nowMs - sinceMs >= 2 * yieldMsMax) sinceMs = nowMs - yieldMsMax + retryMs;
-    this.yielding.set(queue, {
-      source,
-      sinceMs,
-      token,
-      keys,
-      isCurrent: true,
-      passedAt: known?.passedAt,
-    });
+    const passedAt = known?.passedAt;
+    const current: Yield = { source, sinceMs, token, keys, isCurrent: true, passedAt, passedTo };
+    this.yielding.set(queue, current);
     this.schedule();
     if (share > 0 || nowMs - sinceMs < yieldMsMax) return share;
     if (first === queue) return 1;
-    this.passOn(first, sinceMs, queue.limiter.lastToken);
+    this.passOn(current, first, lastSharedToken);
     return share;
   }
 
@@ -117,13 +116,16 @@ export class Turns {
   private goesBefore(other: WorkQueue, queue: WorkQueue): boolean {
     const waiting = this.yielding.get(other);
     if (!waiting || waiting.passedAt === lastTokenOf(other)) return false;
-    return headPriority(other) === headPriority(queue) && lastTokenOf(other) < lastTokenOf(queue);
+    const lead = headPriority(other) - headPriority(queue);
+    return (lead || lastTokenOf(queue) - lastTokenOf(other)) > 0;
   }
 
-  /** Lets a queue stop yielding, as the one whose last start has this token would have. */
-  private passOn(queue: WorkQueue, sinceMs: number, lastToken: number): void {
+  /** Lets a queue stop yielding in the place of another, whose limits have seen no start after this token. */
+  private passOn(from: Yield, queue: WorkQueue, lastToken: number): void {
     const known = this.yielding.get(queue) as Yield;
     const token = Math.max(known.token, lastToken);
+    const { sinceMs } = from;
+    from.passedTo = (from.passedTo ?? new WeakSet()).add(queue);
     this.yielding.set(queue, { ...known, sinceMs, token, passedAt: lastTokenOf(queue) });
     this.deps.timers.soon(() => this.deps.wake(known.source, queue));
   }

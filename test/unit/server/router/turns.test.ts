@@ -155,23 +155,38 @@ test("a claim yields to a worker on another node, but not for long", () => {
   deepEqual(answer(), [3, 0]);
 });
 
-test("equal queues take turns with the permits that a third leaves unused", () => {
-  const { h, open, wait, answer } = begin(9);
+/** Returns the starts of "a" and "c" while the worker of "b", which is first, takes none. */
+function startsBesideIdleQueue(priorityOfC: number, claimsOfC: number): [number, number] {
+  const { h, wait, answer } = begin(9);
   const [shard] = h.shards;
   shard.apply({ kind: "setQueue", tenant, queue: "c", settings: { limits: ["api"] } });
-  const c = shard.create("c", 50, 0, "");
+  const [a, c] = [shard.create("a", 1, 0, ""), shard.create("c", 50, priorityOfC, "")];
   waitOnOtherNode(h, "b");
   wait("a", 50);
-  wait("c", 50);
-  let permits = 0;
+  wait("c", claimsOfC);
   for (let ms = 0; ms < 460; ms += 20) {
-    const [ofA = 0] = answer();
-    if (ofA + c.leased === permits) open(++permits);
-    h.waiters.wake(shard.asShard, c);
+    if (ms === 320) wait("c", 1);
+    const concurrency = (answer()[0] ?? 0) + c.leased + 1;
+    shard.apply({ kind: "setLimit", tenant, name: "api", settings: { concurrency } });
+    for (const queue of [a, c]) h.waiters.wake(shard.asShard, queue);
     h.effects.advance(20);
   }
-  const [ofA = 0] = answer();
-  ok(ofA > 2 && Math.abs(ofA - c.leased) <= 1, `${ofA} and ${c.leased}`);
+  return [answer()[0] ?? 0, c.leased];
+}
+
+test("equal queues take turns with the permits that a third leaves unused", () => {
+  const [ofA, ofC] = startsBesideIdleQueue(0, 50);
+  ok(ofA > 2 && Math.abs(ofA - ofC) <= 1, `${ofA} and ${ofC}`);
+});
+
+test("the permits that a queue leaves unused go to the next priority", () => {
+  const [ofA, ofC] = startsBesideIdleQueue(5, 50);
+  ok(ofA <= 1 && ofC > 8, `${ofA} and ${ofC}`);
+});
+
+test("a queue that has let another go first does not yield anew", () => {
+  const [ofA, ofC] = startsBesideIdleQueue(0, 1);
+  ok(ofA > 5 && ofC === 2, `${ofA} and ${ofC}`);
 });
 
 test("a higher priority that comes back gets the permits again", () => {
