@@ -21,7 +21,7 @@ export type ServerUrl = string | URL | readonly (string | URL)[];
 export interface ClientOptions {
   /**
    * The token, or a function that returns one for tokens that expire. Without `clusters`, it defaults
-   * to the variable `QUORUMQ_TOKEN`.
+   * to the variable `QUORUMQ_TOKEN`; "" sends none.
    */
   readonly token?: TokenSource | undefined;
   /**
