@@ -44,8 +44,8 @@ const bugs: readonly Planted[] = [
     id: "X8",
     what: "a queue that shares a limit takes the permits of a higher priority",
     file: "src/server/router/claims/turns.ts",
-    find: "return nowMs - sinceMs < yieldMsMax ? share : Math.max(1, share);",
-    put: "return nowMs - sinceMs > yieldMsMax ? share : Math.max(1, share);",
+    find: "if (share > 0 || nowMs - sinceMs < yieldMsMax) return share;",
+    put: "if (share > 0 || nowMs - sinceMs > yieldMsMax) return share;",
     test: "test/unit/server/router/turns.test.ts",
   },
   {
