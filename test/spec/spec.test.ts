@@ -30,6 +30,7 @@ const regressions = [
   [52981389, "a permit that a queue leaves unused goes to the next priority"],
   [52921351, "each kind of claim has its own round robin"],
   [52911462, "a retried task is unfinished if no run has found it completed"],
+  [739717525, "retention by count removes a parent whose failed child was retried"],
 ] as const;
 
 for (const [seed, name] of regressions) {

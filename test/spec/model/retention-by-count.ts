@@ -20,7 +20,7 @@ const listRequest = (queue: string, section: string) =>
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
   const displaced = new Set<Task>();
-  /** Those of them that a failed child has needed, and that only time removes. */
+  /** Those of them that a failed child has needed. After its retry, time or the next edit removes them. */
   const parents = new Set<Task>();
   const retriedUntil = (task: Task) =>
     task.origin === "client" && task.fields.idempotencyKey !== undefined
@@ -73,8 +73,9 @@ export const retentionByCount: Feature = (model) => {
       // A unique task holds its key only while it exists, so only time removes it.
       for (const task of displaced) {
         if (isKept(task) || task.origin === "unique") continue;
-        if (neededUntil(task) > model.now) parents.add(task);
-        if (parents.has(task)) continue;
+        const isNeeded = neededUntil(task) > model.now;
+        if (isNeeded) parents.add(task);
+        if (isNeeded || (parents.has(task) && (model.shown(task) || fits(task)))) continue;
         // The request that ends a task's exemption may also remove or raise the setting.
         if (fits(task) && model.shown(task) && retriedUntil(task) === null) continue;
         const end = retriedUntil(task);
