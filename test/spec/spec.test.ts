@@ -31,6 +31,7 @@ const regressions = [
   [52921351, "each kind of claim has its own round robin"],
   [52911462, "a retried task is unfinished if no run has found it completed"],
   [739717525, "retention by count removes a parent whose failed child was retried"],
+  [739767142, "a purge by state also skips a resumed parent that was delayed for a step's retry"],
 ] as const;
 
 for (const [seed, name] of regressions) {

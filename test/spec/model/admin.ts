@@ -11,7 +11,7 @@ import {
   type State,
   type Task,
 } from "./task.ts";
-import { parentOf, wouldRepeat } from "./task-steps.ts";
+import { parentOf, stepsOf, wouldRepeat } from "./task-steps.ts";
 
 /** Selects tasks by name, or else by state. */
 interface Selection {
@@ -200,7 +200,7 @@ export const admin: Feature = (model) => {
       if (state === task.state) return true;
       const resumes = (child: Task) =>
         child.shard < task.shard && isUnfinished(child) && parentOf(model, child)?.[0] === task;
-      if (task.state === "waiting" && selected.some(resumes)) return false;
+      if (stepsOf(task).suspension && selected.some(resumes)) return false;
       const key = model.settings(task.queue).ordered ? task.fields.fairnessKey : undefined;
       const sameKey = model.tasks.filter(
         (one) => key !== undefined && one.queue === task.queue && one.fields.fairnessKey === key,
