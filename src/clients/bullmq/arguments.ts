@@ -77,6 +77,10 @@ const keep = optional((value, name) => {
   return typeof value === "object" ? keepFields(value, name) : true;
 });
 
+/** Redis clears a log for a false value, but trims nothing for the string "0". */
+const linesToKeep: Convert = (value, name) =>
+  value ? index(value, name) || Number.MAX_SAFE_INTEGER : 0;
+
 const repeat = fields({
   name: label,
   every: number,
@@ -152,7 +156,7 @@ export const parameters: Readonly<Record<BackendCall, Readonly<Record<string, Co
   updateData: {},
   updateProgress: { jobId: text },
   addLog: { jobId: text, logRow: (row) => `${row ?? ""}`, keepLogs: optional(index) },
-  clearLogs: { jobId: text, keepLogs: (value, name) => optional(index)(value, name) || 0 },
+  clearLogs: { jobId: text, keepLogs: linesToKeep },
   changeDelay: { jobId: text, delay: number },
   changePriority: { jobId: text, priority: optional(index), lifo: flag },
   promote: { jobId: text },

@@ -197,6 +197,16 @@ describe("adding jobs", concurrently, () => {
     for (const value of [data, progress, returnvalue]) assert.equal(JSON.stringify(value), json);
   });
 
+  test("clearLogs removes every line for 0, and none for the string 0", async (t) => {
+    const { queue, add } = open(t);
+    const job = await add("logged");
+    await job.log("one");
+    await job.clearLogs("0" as unknown as number);
+    assert.deepEqual((await queue.getJobLogs(job.id as string)).logs, ["one"]);
+    await job.clearLogs(0);
+    assert.deepEqual((await queue.getJobLogs(job.id as string)).logs, []);
+  });
+
   test("an addBulk with a rejected job reports which were added", async (t) => {
     const jobs = ["", "x".repeat(2 ** 20), ""].map((data) => ({ name: "job", data }));
     await assert.rejects(open(t).queue.addBulk(jobs), {
