@@ -191,7 +191,10 @@ export async function launchServer(
 }
 
 /** Waits until a probe returns 200. @throws if the server exits first, or on timeout */
-export async function untilReady(server: Server, probe = "/readyz"): Promise<void> {
+export async function untilReady(
+  server: Pick<Server, "url" | "ended" | "output" | "signal">,
+  probe = "/readyz",
+): Promise<void> {
   const { url, ended, output, signal } = server;
   const state = { hasEnded: false };
   void ended.then(() => {

@@ -1,6 +1,7 @@
 /** Runs the examples in src/docs. Ports and paths are replaced by the test's own. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
@@ -11,7 +12,15 @@ import { openPage } from "./browser.ts";
 import { Cluster, type ClusterNode } from "./cluster/cluster.ts";
 import { needsBrowser } from "./dashboard/browser.ts";
 import { DocumentBlocks } from "./document-blocks.ts";
-import { makeDirectory, runQuorumq, startServer } from "./process.ts";
+import {
+  freePort,
+  freePorts,
+  makeDirectory,
+  runQuorumq,
+  spawnQuorumq,
+  startServer,
+  untilReady,
+} from "./process.ts";
 
 const run = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -83,6 +92,48 @@ describe("the examples in src/docs", () => {
     const { code, stdout } = await runQuorumq(["config", "--config", path, "--json"]);
     assert.equal(code, 0);
     assert.match(stdout, /\/var\/lib\/quorumq/);
+  });
+
+  test("three nodes with the configuration for a cluster accept a task over TLS", async (t) => {
+    const path = (name: string) => join(directory.path, "etc", name);
+    const names = ["n1", "n2", "n3"];
+    const hosts = names.map((name, index) => `${name}=127.0.0.${index + 1}`);
+    assert.equal((await runQuorumq(["certs", ...hosts, "--out", path("")])).code, 0);
+    const token = randomBytes(32).toString("hex");
+    const tokens = `- { token: "${token}", subject: mailer, roles: [producer] }`;
+    writeFileSync(path("tokens.yaml"), tokens, { mode: 0o600 });
+    const { http, grpc, metrics } = await freePorts();
+    const shared = blocks
+      .take("yaml", "quorumq.yaml on n1")
+      .replaceAll("10.0.0.", "127.0.0.")
+      .replaceAll("/etc/quorumq", path(""))
+      .replaceAll(/\b8080\b/g, `${http}`)
+      .replaceAll(":9092", `:${grpc}`)
+      .replaceAll(":7000", `:${await freePort()}`)
+      .replace("changeme", `"${randomBytes(32).toString("hex")}"`);
+    const nodes = names.map((name, index) => {
+      const host = `127.0.0.${index + 1}`;
+      const own = shared
+        .replaceAll(/(?<![=/])127\.0\.0\.1/g, host)
+        .replaceAll(/\bn1(?!=)/g, name)
+        .replace("bootstrap: true", name === "n1" ? "$&" : "");
+      writeFileSync(path(`${name}.yaml`), own, { mode: 0o600 });
+      const env = { QUORUMQ_STORAGE_PATH: path(name), METRICS_ADDR: `${host}:${metrics}` };
+      const { child, ...node } = spawnQuorumq(["serve", "--config", path(`${name}.yaml`)], env);
+      const signal = (signalName: NodeJS.Signals) => void child.kill(signalName);
+      t.after(() => {
+        signal("SIGKILL");
+        return node.ended;
+      });
+      return { ...node, signal, url: `http://${host}:${http}` };
+    });
+    await Promise.all(nodes.map((node) => untilReady(node)));
+    for (const { url } of nodes) {
+      const env = { QUORUMQ_URL: url.replace("http:", "https:"), QUORUMQ_TOKEN: token };
+      const args = ["enqueue", "mail", "1", "--tls-ca", path("ca.pem")];
+      const { code, stderr } = await runQuorumq(args, env);
+      assert.equal(code, 0, stderr);
+    }
   });
 
   test("one instance of an application is elected, and resources are divided among owners", async () => {
