@@ -44,8 +44,8 @@ const bugs: readonly Planted[] = [
     id: "X8",
     what: "a queue that shares a limit takes the permits of a higher priority",
     file: "src/server/router/claims/turns.ts",
-    find: "if (share > 0 || nowMs - sinceMs < yieldMsMax) return share;",
-    put: "if (share > 0 || nowMs - sinceMs > yieldMsMax) return share;",
+    find: "if (wanted <= 0 || this.isIgnored(other, nowMs)) return 0;",
+    put: "if (wanted <= 0 || !this.isIgnored(other, nowMs)) return 0;",
     test: "test/unit/server/router/turns.test.ts",
   },
   {

@@ -3,7 +3,7 @@
  * alone that are due to another queue with a waiting claim, on this node or on any other.
  */
 import type { Timers } from "../../../common/base/effects.ts";
-import { headPriority, type WorkQueue, type WorkSource } from "./work-source.ts";
+import type { WorkQueue, WorkSource } from "./work-source.ts";
 
 export interface TurnDeps {
   readonly timers: Timers;
@@ -20,6 +20,8 @@ const retryMs = 20;
  * may see another order. The same bound applies to a key's permit that they leave unused while they serve others.
  */
 const yieldMsMax = 250;
+/** The last chance of an idle queue that waits on this node, in ms. It may itself be yielding to an idle one. */
+const localChanceMs = 3 * retryMs;
 
 interface Yield {
   readonly source: WorkSource;
@@ -30,10 +32,16 @@ interface Yield {
   readonly keys: WeakMap<object, Pick<Yield, "sinceMs" | "token">> | undefined;
   /** Whether the queue has yielded since the last retry. */
   isCurrent: boolean;
-  /** Its own `lastToken` when another queue last let it go first. */
-  readonly passedAt: number | undefined;
-  /** The queues that it has let go first since `sinceMs`. Their starts do not make it yield anew. */
-  passedTo: WeakSet<WorkQueue> | undefined;
+}
+
+/** A queue that has started nothing while another yielded. The others share its permits as if it had no worker. */
+interface Idle {
+  /** Its `lastToken` then. Its next start makes it a rival again. */
+  readonly token: number;
+  /** The end of its latest chance to start a task. */
+  ignoredFromMs: number;
+  /** Whether another queue has competed with it since the last retry. */
+  isCurrent: boolean;
 }
 
 const lastTokenOf = (queue: WorkQueue) => queue.limiter?.lastToken ?? 0;
@@ -41,6 +49,7 @@ const lastTokenOf = (queue: WorkQueue) => queue.limiter?.lastToken ?? 0;
 export class Turns {
   private readonly deps: TurnDeps;
   private readonly yielding = new Map<WorkQueue, Yield>();
+  private readonly idle = new Map<WorkQueue, Idle>();
   private isScheduled = false;
 
   constructor(deps: TurnDeps) {
@@ -60,15 +69,18 @@ export class Turns {
     skippedKeys?: string[],
   ): number {
     if (!queue.limiter || own === null) return Number.POSITIVE_INFINITY;
-    let rivalToken = 0;
+    const nowMs = this.deps.nowMs();
     const known = this.yielding.get(queue);
     let keys = known?.keys;
-    let first = queue;
+    let rivalToken = 0;
+    // Before it takes its rivals for idle, it makes sure that none of them has started a task.
+    const visitsAll = known !== undefined && nowMs - known.sinceMs >= yieldMsMax - localChanceMs;
+    const rivals = visitsAll ? new Set<WorkQueue>() : undefined;
     const wantedOf = (other: WorkQueue) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
-      if (wanted <= 0) return 0;
-      if (!known?.passedTo?.has(other)) rivalToken = Math.max(rivalToken, lastTokenOf(other));
-      if (this.goesBefore(other, first)) first = other;
+      if (wanted <= 0 || this.isIgnored(other, nowMs)) return 0;
+      rivalToken = Math.max(rivalToken, lastTokenOf(other));
+      rivals?.add(other);
       return wanted;
     };
     const overdue: object[] = [];
@@ -77,12 +89,10 @@ export class Turns {
       if (turn > 0) keys?.delete(pool);
       else if (wait?.token !== pool.lastToken) {
         keys ??= new WeakMap();
-        keys.set(pool, { sinceMs: this.deps.nowMs(), token: pool.lastToken });
-      } else if (this.deps.nowMs() - wait.sinceMs >= yieldMsMax) overdue.push(pool);
+        keys.set(pool, { sinceMs: nowMs, token: pool.lastToken });
+      } else if (nowMs - wait.sinceMs >= yieldMsMax) overdue.push(pool);
       return turn;
     };
-    // Before it stops yielding, it makes sure that no rival has started a task.
-    const visitsAll = known !== undefined && this.deps.nowMs() - known.sinceMs >= yieldMsMax;
     let share = queue.limiter.share({ wantedOf, allow: watch, visitsAll }, skippedKeys);
     // A queue takes a key out of turn only if it has no other to serve.
     if (share <= 0 && overdue.length > 0) {
@@ -91,43 +101,35 @@ export class Turns {
       share = queue.limiter.share({ wantedOf, allow }, skippedKeys);
     }
     if (share === Number.POSITIVE_INFINITY) return share;
-    const nowMs = this.deps.nowMs();
-    const { lastSharedToken } = queue.limiter;
-    let { sinceMs, token, passedTo } =
-      known && rivalToken <= known.token
-        ? known
-        : { sinceMs: nowMs, token: Math.max(rivalToken, lastSharedToken), passedTo: undefined };
-    // It yields briefly from time to time, or a rival that has come back might never win a permit.
-    if (share <= 0 && nowMs - sinceMs >= 2 * yieldMsMax) sinceMs = nowMs - yieldMsMax + retryMs;
-    const passedAt = known?.passedAt;
-    const current: Yield = { source, sinceMs, token, keys, isCurrent: true, passedAt, passedTo };
-    this.yielding.set(queue, current);
+    const isStalled = known !== undefined && rivalToken <= known.token;
+    const { sinceMs, token } = isStalled
+      ? known
+      : { sinceMs: nowMs, token: Math.max(rivalToken, queue.limiter.lastSharedToken) };
+    this.yielding.set(queue, { source, sinceMs, token, keys, isCurrent: true });
     this.schedule();
-    if (share > 0 || nowMs - sinceMs < yieldMsMax) return share;
-    if (first === queue) return 1;
-    this.passOn(current, first, lastSharedToken);
+    for (const rival of share <= 0 && isStalled ? (rivals ?? []) : []) {
+      if (this.idle.has(rival)) continue;
+      const ignoredFromMs = nowMs + this.chanceMs(rival);
+      this.idle.set(rival, { token: lastTokenOf(rival), ignoredFromMs, isCurrent: true });
+    }
     return share;
   }
 
-  /**
-   * Returns whether a permit that its owner leaves unused is for `other`, which also yields here. That holds once
-   * for each of its starts, since it may not use the permit either.
-   */
-  private goesBefore(other: WorkQueue, queue: WorkQueue): boolean {
-    const waiting = this.yielding.get(other);
-    if (!waiting || waiting.passedAt === lastTokenOf(other)) return false;
-    const lead = headPriority(other) - headPriority(queue);
-    return (lead || lastTokenOf(queue) - lastTokenOf(other)) > 0;
+  private isIgnored(queue: WorkQueue, nowMs: number): boolean {
+    const idle = this.idle.get(queue);
+    if (!idle) return false;
+    if (idle.token !== lastTokenOf(queue)) {
+      this.idle.delete(queue);
+      return false;
+    }
+    idle.isCurrent = true;
+    // Without further chances, a queue whose worker has come back might never win a permit.
+    if (nowMs - idle.ignoredFromMs >= yieldMsMax) idle.ignoredFromMs = nowMs + this.chanceMs(queue);
+    return nowMs >= idle.ignoredFromMs;
   }
 
-  /** Lets a queue stop yielding in the place of another, whose limits have seen no start after this token. */
-  private passOn(from: Yield, queue: WorkQueue, lastToken: number): void {
-    const known = this.yielding.get(queue) as Yield;
-    const token = Math.max(known.token, lastToken);
-    const { sinceMs } = from;
-    from.passedTo = (from.passedTo ?? new WeakSet()).add(queue);
-    this.yielding.set(queue, { ...known, sinceMs, token, passedAt: lastTokenOf(queue) });
-    this.deps.timers.soon(() => this.deps.wake(known.source, queue));
+  private chanceMs(queue: WorkQueue): number {
+    return this.yielding.has(queue) ? localChanceMs : retryMs;
   }
 
   private schedule(): void {
@@ -136,11 +138,13 @@ export class Turns {
     this.deps.timers.after(retryMs, () => {
       this.isScheduled = false;
       // A report to another node asks for the share only after the retry has returned.
-      for (const [queue, one] of this.yielding) {
-        if (one.isCurrent) one.isCurrent = false;
-        else this.yielding.delete(queue);
+      for (const entries of [this.yielding, this.idle]) {
+        for (const [queue, one] of entries) {
+          if (one.isCurrent) one.isCurrent = false;
+          else entries.delete(queue);
+        }
       }
-      if (this.yielding.size > 0) this.schedule();
+      if (this.yielding.size + this.idle.size > 0) this.schedule();
       this.retry();
     });
   }
