@@ -54,8 +54,10 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
   }
   skippedKeys?.push(...skipped.map(({ key }) => key));
   if (hasHigherRivals) share = Math.min(share, own.open);
-  if (maySkip) return share;
-  const keys = limiter.roundRobins[own.priority];
+  const count =
+    (limiter.roundRobins[own.priority]?.size ?? 0) +
+    (limiter.parked[own.priority]?.waiting.size ?? 0);
+  if (maySkip) return Math.min(share, shareOfKeys(own, count, rivalry));
   // A claim takes a task of each key in turn. It stops before it could exceed the share of a key.
   let before = 0;
   for (const keyQueue of limiter.firstKeyQueues(own.priority)) {
@@ -63,8 +65,17 @@ export function shareOf(limiter: Limiter, rivalry: Rivalry, skippedKeys?: string
     if (ofKey < keyQueue.available) share = Math.min(share, before + ofKey);
     if (++before >= share) return share;
   }
-  const count = (keys?.size ?? 0) + (limiter.parked[own.priority]?.waiting.size ?? 0);
   return before < count ? Math.min(share, Math.max(1, before)) : share;
+}
+
+/** Returns the sum of a queue's shares of its `count` open keys; Infinity if none is short, or they are many. */
+function shareOfKeys(own: Contender, count: number, rivalry: Rivalry): number {
+  const keyQueues = [...own.limiter.firstKeyQueues(own.priority)];
+  if (keyQueues.length < count) return Number.POSITIVE_INFINITY;
+  let share = own.open;
+  for (const keyQueue of keyQueues)
+    share -= Math.max(0, keyQueue.available - shareOfKey(own, keyQueue, rivalry));
+  return share < own.open ? share : Number.POSITIVE_INFINITY;
 }
 
 function shareOfKey(own: Contender, keyQueue: KeyQueue, { wantedOf, allow }: Rivalry): number {
@@ -159,9 +170,14 @@ function shareOfFree(
   const equals = rivals.filter(({ priority }) => priority === own.priority);
   const part = Math.floor(left / (equals.length + 1));
   let afterTurns = left;
+  // The remainder of the division goes to the first queues in turn, one permit each.
+  let remainder = left - part * (equals.length + 1);
+  if (equals.filter((rival) => isAhead(rival, own)).length < remainder) remainder--;
   for (const rival of equals) {
     const cost = costOf(rival);
-    left -= Math.min(rival.open * cost, Math.max(part, cost));
+    const due = Math.min(rival.open * cost, Math.max(part + Math.sign(remainder), cost));
+    if (due > part && remainder > 0) remainder--;
+    left -= due;
     if (isAhead(rival, own)) afterTurns -= cost;
   }
   return afterTurns > 0 ? Math.min(tasksMax, Math.max(1, Math.floor(left / costOf(own)))) : 0;

@@ -269,14 +269,23 @@ for (const [what, priorities, keys, isPerKey] of [
   });
 }
 
+interface Load {
+  readonly workers: number;
+  readonly taskMs: number;
+  readonly commitMs?: number;
+  readonly fromMs?: number;
+  /** A queue that has demand from the start, but whose workers claim only from this time on. */
+  readonly late?: readonly [queue: string, atMs: number];
+}
+
 /**
- * Returns the starts of each queue in two seconds. A worker claims again 2 ms after its task has settled.
+ * Returns the starts of each queue from `fromMs` to 2 s. A worker claims again 2 ms after its task has settled.
  * @param backlogs - by queue, the priorities and keys of its tasks, such as "5x 0y"
  */
 function countStarts(
   settings: LimitSettings,
   backlogs: Record<string, string>,
-  { workers, taskMs }: { workers: number; taskMs: number },
+  { workers, taskMs, commitMs = 1, fromMs = 0, late }: Load,
 ): number[] {
   const h = new WaitersHarness();
   const [shard] = h.shards;
@@ -285,31 +294,41 @@ function countStarts(
   apply({ kind: "setLimit", tenant, name: "api", settings: { concurrency: 0 } });
   const queues = Object.entries(backlogs).map(([queue, tasks]) => {
     apply({ kind: "setQueue", tenant, queue, settings: { limits: ["api"] } });
-    const all = tasks.split(" ").map((one) => shard.create(queue, 500, Number(one[0]), one[1]));
-    for (let i = 0; i < workers; i++) claim(queue);
+    const all = tasks
+      .split(" ")
+      .flatMap((one) =>
+        Array.from({ length: 20 }, () => shard.create(queue, 100, Number(one[0]), one[1])),
+      );
+    const start = () => Array.from({ length: workers }, () => claim(queue));
+    if (late?.[0] === queue) {
+      const endDemand = h.waiters.demand.addWaiting(tenant, queue, workers);
+      h.effects.timers.after(late[1], () => [endDemand(true), start()]);
+    } else start();
     return all[0] as WorkQueue;
   });
   const wake = () => queues.map((queue) => h.waiters.wake(shard.asShard, queue));
   const started: string[] = [];
+  let [ms, hasSettled] = [0, true];
   shard.apply = (command) => {
     const result = apply(command);
     for (const { block, offsets, leaseToken } of result.kind === "claimed" ? result.grants : []) {
       const { blockKey: key, offset } = block.addressOf(offsets[0] as number);
       const lease = { key, offset, token: leaseToken };
       const items = [{ ...lease, op: "complete", ms: 0, result: null, error: "" } as const];
-      started.push(block.queue.name);
+      if (ms >= fromMs) started.push(block.queue.name);
       h.effects.timers.after(taskMs + 2, () => claim(block.queue.name));
       h.effects.timers.after(taskMs, () => {
         apply(toCommand({ kind: "settle", tenant, worker: "w", items }));
-        wake();
+        hasSettled = true;
       });
     }
     return result;
   };
   apply({ kind: "setLimit", tenant, name: "api", settings });
-  wake();
-  for (let ms = 0; ms < 2000; ms++) {
-    for (let n = shard.onTheWay.length; n > 0; n--) shard.answer();
+  for (; ms < 2000; ms++) {
+    if (hasSettled) wake();
+    hasSettled = false;
+    for (let n = ms % commitMs === 0 ? shard.onTheWay.length : 0; n > 0; n--) shard.answer();
     h.effects.advance(1);
   }
   return queues.map(({ name }) => started.filter((queue) => queue === name).length);
@@ -326,6 +345,37 @@ test("tasks of a lower priority do not keep equal queues from sharing their keys
   const backlogs = { a: "5w 0w", b: "5x 5y 5z 0w", c: "5x 5y 5z 0w" };
   deepEqual(countStarts(settings, backlogs, { workers: 5, taskMs: 50 }), [14, 13, 13]);
 });
+
+for (const commitMs of [1, 3, 8]) {
+  test(`a higher priority whose workers return gets all permits, with commits of ${commitMs} ms`, () => {
+    const load = { workers: 25, taskMs: 21, commitMs, fromMs: 1000, late: ["b", 600] } as const;
+    const [ofA, ofB = 0] = countStarts({ concurrency: 10 }, { a: "0", b: "9" }, load);
+    ok(ofA === 0 && ofB > 300, `${ofA} and ${ofB}`);
+  });
+
+  test(`all permits of an idle queue go to the next priority, with commits of ${commitMs} ms`, () => {
+    const load = { workers: 25, taskMs: 21, commitMs, late: ["b", 3000] } as const;
+    const [ofA, , ofC = 0] = countStarts({ concurrency: 10 }, { a: "0", b: "9", c: "5" }, load);
+    ok(ofA === 0 && ofC > 300, `${ofA} and ${ofC}`);
+  });
+}
+
+for (const concurrency of [2, 3, 4, 5, 10]) {
+  for (const settings of [{ concurrency }, { perKey: { concurrency } }]) {
+    test(`equal queues share ${JSON.stringify(settings)} if their tasks end together`, () => {
+      const load = { workers: 20, taskMs: 100 };
+      const starts = countStarts(settings, { a: "0x", b: "0x", c: "0x" }, load);
+      const rounds = 20;
+      equal(
+        starts.reduce((a, b) => a + b),
+        rounds * concurrency,
+      );
+      // The remainder of each round may go to the same queue, but none is left out.
+      const least = Math.floor(concurrency / 3) * rounds || rounds / 2;
+      ok(Math.min(...starts) >= least, starts.join());
+    });
+  }
+}
 
 test("a claim that does not wait never yields", async () => {
   const { h, open, answer } = begin(9);
