@@ -72,12 +72,18 @@ export class Claim {
   }
 
   /** Returns the tasks that the claim could certainly have got instead. Shards have no order. */
-  private rivalsOf({ shard }: Task): Task[] {
+  private rivalsOf({ shard, queue, fields }: Task): Task[] {
     const { model } = this;
     // A waiting claim takes the first task that appears, even if a better one follows at once.
     if (model.step !== this.step) return [];
+    // Yielding cannot change the order within a key.
+    const isSameKey = (task: Task) =>
+      task.queue === queue && task.fields.fairnessKey === fields.fairnessKey;
     return this.startable().filter(
-      (task) => task.shard === shard && model.startDelay(task, false) === 0 && !this.mayYield(task),
+      (task) =>
+        task.shard === shard &&
+        model.startDelay(task, false) === 0 &&
+        (isSameKey(task) || !this.mayYield(task)),
     );
   }
 
