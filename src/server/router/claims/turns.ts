@@ -38,8 +38,8 @@ interface Yield {
 interface Idle {
   /** Its `lastToken` then. Its next start makes it a rival again. */
   readonly token: number;
-  /** The end of its latest chance to start a task. */
-  ignoredFromMs: number;
+  /** The end of its first chance to start a task. */
+  readonly ignoredFromMs: number;
   /** Whether another queue has competed with it since the last retry. */
   isCurrent: boolean;
 }
@@ -74,8 +74,10 @@ export class Turns {
     let keys = known?.keys;
     let rivalToken = 0;
     // Before it takes its rivals for idle, it makes sure that none of them has started a task.
-    const visitsAll = known !== undefined && nowMs - known.sinceMs >= yieldMsMax - localChanceMs;
-    const rivals = visitsAll ? new Set<WorkQueue>() : undefined;
+    const isLong = known !== undefined && nowMs - known.sinceMs >= yieldMsMax - localChanceMs;
+    const rivals = isLong ? new Set<WorkQueue>() : undefined;
+    // An idle queue that is not visited would be forgotten.
+    const visitsAll = isLong || (known !== undefined && this.idle.size > 0);
     const wantedOf = (other: WorkQueue) => {
       const wanted = own.includes(other.name) ? 0 : this.deps.wanted(other);
       if (wanted <= 0 || this.isIgnored(other, nowMs)) return 0;
@@ -123,9 +125,9 @@ export class Turns {
       return false;
     }
     idle.isCurrent = true;
-    // Without further chances, a queue whose worker has come back might never win a permit.
-    if (nowMs - idle.ignoredFromMs >= yieldMsMax) idle.ignoredFromMs = nowMs + this.chanceMs(queue);
-    return nowMs >= idle.ignoredFromMs;
+    // Without further chances, a queue whose worker has come back might never win a permit. All idle
+    // queues get theirs at the same time, so that the pauses do not add up.
+    return nowMs >= idle.ignoredFromMs && nowMs % yieldMsMax >= this.chanceMs(queue);
   }
 
   private chanceMs(queue: WorkQueue): number {

@@ -274,8 +274,8 @@ interface Load {
   readonly taskMs: number;
   readonly commitMs?: number;
   readonly fromMs?: number;
-  /** A queue that has demand from the start, but whose workers claim only from this time on. */
-  readonly late?: readonly [queue: string, atMs: number];
+  /** By queue, when its demand begins, and when its workers begin to claim. */
+  readonly late?: Readonly<Record<string, readonly [demandMs: number, claimsMs: number]>>;
 }
 
 /**
@@ -300,10 +300,14 @@ function countStarts(
         Array.from({ length: 20 }, () => shard.create(queue, 100, Number(one[0]), one[1])),
       );
     const start = () => Array.from({ length: workers }, () => claim(queue));
-    if (late?.[0] === queue) {
+    const [demandMs, claimsMs = 0] = late?.[queue] ?? [];
+    const beginDemand = () => {
       const endDemand = h.waiters.demand.addWaiting(tenant, queue, workers);
-      h.effects.timers.after(late[1], () => [endDemand(true), start()]);
-    } else start();
+      h.effects.timers.after(claimsMs - (demandMs ?? 0), () => [endDemand(true), start()]);
+    };
+    if (demandMs === undefined) start();
+    else if (demandMs === 0) beginDemand();
+    else h.effects.timers.after(demandMs, beginDemand);
     return all[0] as WorkQueue;
   });
   const wake = () => queues.map((queue) => h.waiters.wake(shard.asShard, queue));
@@ -348,17 +352,35 @@ test("tasks of a lower priority do not keep equal queues from sharing their keys
 
 for (const commitMs of [1, 3, 8]) {
   test(`a higher priority whose workers return gets all permits, with commits of ${commitMs} ms`, () => {
-    const load = { workers: 25, taskMs: 21, commitMs, fromMs: 1000, late: ["b", 600] } as const;
+    const load = {
+      workers: 25,
+      taskMs: 21,
+      commitMs,
+      fromMs: 1000,
+      late: { b: [0, 600] },
+    } as const;
     const [ofA, ofB = 0] = countStarts({ concurrency: 10 }, { a: "0", b: "9" }, load);
     ok(ofA === 0 && ofB > 300, `${ofA} and ${ofB}`);
   });
 
   test(`all permits of an idle queue go to the next priority, with commits of ${commitMs} ms`, () => {
-    const load = { workers: 25, taskMs: 21, commitMs, late: ["b", 3000] } as const;
+    const load = { workers: 25, taskMs: 21, commitMs, late: { b: [0, 3000] } } as const;
     const [ofA, , ofC = 0] = countStarts({ concurrency: 10 }, { a: "0", b: "9", c: "5" }, load);
     ok(ofA === 0 && ofC > 300, `${ofA} and ${ofC}`);
   });
 }
+
+test("eight idle queues cost a busy one no more permits than one does", () => {
+  const startsBeside = (count: number) => {
+    const names = Array.from({ length: count }, (_, i) => `idle${i}`);
+    const backlogs = Object.fromEntries(names.map((name) => [name, "5"]));
+    const late = Object.fromEntries(names.map((name, i) => [name, [57 * i, 3000] as const]));
+    const load = { workers: 8, taskMs: 7, fromMs: 1000, late };
+    return countStarts({ concurrency: 4 }, { a: "0", ...backlogs }, load)[0] ?? 0;
+  };
+  const [one, eight] = [startsBeside(1), startsBeside(8)];
+  ok(one > 400 && eight > 0.95 * one, `${one} and ${eight}`);
+});
 
 for (const concurrency of [2, 3, 4, 5, 10]) {
   for (const settings of [{ concurrency }, { perKey: { concurrency } }]) {
