@@ -32,6 +32,7 @@ const regressions = [
   [52911462, "a retried task is unfinished if no run has found it completed"],
   [739717525, "retention by count removes a parent whose failed child was retried"],
   [739767142, "a purge by state also skips a resumed parent that was delayed for a step's retry"],
+  [832489716, "a rate permit that expires in an idle shard goes to the shard of a waiting task"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -300,15 +300,17 @@ export class PermitPool implements DueItem, PermitSource {
   }
 
   /**
-   * Returns when the pool is unblocked or can be dropped; Infinity if time alone changes nothing.
+   * Returns when the pool returns a permit, is unblocked or can be dropped; Infinity if time alone
+   * changes nothing.
    * @param isSpent - whether the pool has too few rate permits for the next task
    */
   nextDueMs(isSpent: boolean): number {
     const { window, override } = this;
     let dueMs = Number.POSITIVE_INFINITY;
-    if (isSpent && this.need <= this.permits) dueMs = window.whenBelow(this.permits - this.need);
     // Other shards get the permits beyond this shard's allocation as soon as they expire.
-    else if (window.total > this.permits) dueMs = window.whenBelow(window.total - 1);
+    if (window.total > this.permits) dueMs = window.whenBelow(window.total - 1);
+    else if (isSpent && this.need <= this.permits)
+      dueMs = window.whenBelow(this.permits - this.need);
     else if (!window.isEmpty) {
       const lastMs = window.lastMs + this.rate.graceMs;
       dueMs = (Math.ceil(lastMs / dropStepMs) + 1) * dropStepMs;
