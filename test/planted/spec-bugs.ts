@@ -1,6 +1,6 @@
 /**
  * Bugs where two rules meet, which this code once had. The executable specification must find each
- * one with random sequences.
+ * one with random sequences, unless they reach it so rarely that it names a test.
  */
 import type { Planted } from "./planted.ts";
 
@@ -39,6 +39,8 @@ const bugs: readonly Planted[] = [
     file: "src/server/features/limits/jobs.ts",
     find: "        ...this.deps.demandOf(tenant, queue.name),\n",
     put: "        waiting: queue.ready,\n        idleMs: 0,\n",
+    test: "test/unit/engine/queue/limit-allocation.test.ts",
+    testName: "a queue without workers keeps no permits",
   },
   {
     id: "X8",
