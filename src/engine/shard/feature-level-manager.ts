@@ -17,7 +17,7 @@ import type { CommandCallback } from "./proposer.ts";
 /** A node that reads what the shard's leader writes. */
 export interface LevelReader {
   readonly nodeId: string;
-  /** The levels that it announced; null while it is offline. */
+  /** The levels that it announced; null while it is offline, or may know of a reader that is not listed. */
   readonly levels: NodeLevels | null;
 }
 

@@ -1,6 +1,7 @@
 /** Sources of the feature levels announced by the nodes that read this node's shards. */
 import type { NodeLevels } from "../../common/base/feature-level.ts";
 import type { FeatureLevelSource } from "../../engine/shard/feature-level-manager.ts";
+import type { NodeIdentity } from "../../engine/transport/transport.ts";
 import type { ClusterMembership } from "./cluster.ts";
 
 /** Returns the source for a standalone node, which is the only reader of its data. */
@@ -13,7 +14,12 @@ export function standaloneLevels(nodeId: string, own: NodeLevels): FeatureLevelS
  * members count as readers of each. So do the nodes that are expected to join.
  */
 export function memberLevels(cluster: ClusterMembership, own: NodeLevels): FeatureLevelSource {
-  const { self } = cluster;
+  const { self, map } = cluster;
+  /** A peer counts once this node's table is as new as the peer's, which may list another member. */
+  const levelsOf = (peer: NodeIdentity | null) => {
+    const announced = peer && map.announcementOf(peer.storeId);
+    return announced && announced.tableVersion <= map.version ? peer.levels : null;
+  };
   return {
     own,
     readers(ids) {
@@ -28,7 +34,7 @@ export function memberLevels(cluster: ClusterMembership, own: NodeLevels): Featu
           return { nodeId, levels: own };
         }
         const peer = isByName ? cluster.peer(nodeId) : cluster.peerOf(storeId);
-        return { nodeId, levels: peer?.levels ?? null };
+        return { nodeId, levels: levelsOf(peer) };
       });
       const expected = cluster.expectedPeers().map(({ nodeId }) => {
         return {
