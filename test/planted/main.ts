@@ -1,7 +1,8 @@
 /**
  * `npm run sim:planted` plants each bug in a bundle of the code and runs the simulator, or the test
  * that the bug names, until a checker or an assertion detects it. The seed in seeds.json runs first,
- * then seeds from 1 upwards. The exit code is 1 if a bug escapes or its replacement is stale.
+ * then seeds from 1 upwards. The exit code is 1 if a bug escapes, if its replacement is stale, or if
+ * the seed that detects it also fails without it.
  *
  *   --only B13,B15      only these bugs
  *   --part 0/8          only every eighth bug, starting with the first
@@ -48,10 +49,9 @@ type Result =
       readonly seed: number | null;
       readonly error: string;
     }
-  | { readonly kind: "ESCAPED" | "STALE"; readonly error: string };
+  | { readonly kind: "ESCAPED" | "STALE" | "UNRELATED"; readonly error: string };
 
-async function bundle(bug: Planted, outfile: string): Promise<void> {
-  const sources = plantedSources(bug);
+async function bundle(bug: Planted, outfile: string, sources = plantedSources(bug)): Promise<void> {
   const plant: Plugin = {
     name: "plant",
     setup({ onLoad, onResolve }) {
@@ -129,7 +129,8 @@ async function search(bug: Planted): Promise<Result> {
       await bundle(bug, program);
       args.push(program);
     }
-    if (!bug.test) args.push(bug.world ?? "cluster", ...seedsFor(bug).map(String));
+    const world = bug.world ?? "cluster";
+    if (!bug.test) args.push(world, ...seedsFor(bug).map(String));
     const { output, hasFailed } = await runNode(args);
     const stale = staleCodeError(output);
     if (stale !== null) return { kind: "STALE", error: stale };
@@ -137,7 +138,11 @@ async function search(bug: Planted): Promise<Result> {
     const error = pattern.exec(output)?.[0];
     if (!hasFailed || error === undefined) return { kind: "ESCAPED", error: output.slice(-100) };
     const seed = [...output.matchAll(/^seed (\d+)$/gm)].at(-1)?.[1];
-    return { kind: "found", seed: seed === undefined ? null : Number(seed), error };
+    if (seed === undefined) return { kind: "found", seed: null, error };
+    await bundle(bug, program, new Map());
+    const control = await runNode([program, world, seed]);
+    if (!control.hasFailed) return { kind: "found", seed: Number(seed), error };
+    return { kind: "UNRELATED", error: `fails without the bug: ${world} ${control.output}` };
   } catch (error) {
     return { kind: "STALE", error: String(error) };
   } finally {
