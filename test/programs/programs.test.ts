@@ -198,6 +198,28 @@ test("a loop that ends after a cancel does not poll while another branch waits",
   await assertAgrees(await runTrial({ ...calm, faults, programs }));
 });
 
+test("a loop throws in every execution if a cancel overtakes the checkpoint of a round", async () => {
+  const undo: Node = { kind: "run", id: 7, cleanup: true };
+  const losers: Node[] = [
+    { kind: "run", id: 4, maxAttempts: 2, backoffMs: 2500, needsService: true },
+    { kind: "run", id: 5, ms: 2500 },
+  ];
+  const nodes: Node[] = [
+    { kind: "allSettled", id: 3, nodes: losers },
+    { kind: "run", id: 8, ms: 5 },
+    { kind: "try", body: failing(6), finally: undo },
+  ];
+  const body: Node = { kind: "loop", id: 1, times: 2, body: { kind: "race", id: 2, nodes } };
+  const hook: Node = { kind: "run", id: 9, maxAttempts: 3, backoffMs: 5, fails: 2 };
+  for (let at = 4; at < 20; at++) {
+    const faults = [{ kind: "cancel", at }] as const;
+    await assertAgrees(
+      await runTrial({ ...calm, parks: false, faults, programs: [{ body, hook }] }),
+    );
+  }
+  await assertAgrees(await runTrial(generateTrial(602265997)));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

@@ -1078,6 +1078,45 @@ class AsyncStepTest(StepCase):
         self.run_with(handler, lambda: self.failure_of(self.enqueue()))
         self.assertEqual(set(winners), {"sleep"})
 
+    def test_a_loop_raises_if_a_cancel_overtakes_the_checkpoint_of_a_round(self):
+        rounds, branches, returned = [], [], threading.Event()
+
+        async def handler(payload, context):
+            undoing, refused = asyncio.Event(), asyncio.Event()
+
+            async def undo(step):
+                with suppress(FailTask):
+                    await step.run("bad", lambda: throw(FailTask("no")))
+                undoing.set()
+                # It waits for its turn behind "slow", and the checkpoint waits for it.
+                await step.cleanup.run("undo", lambda: None)
+
+            async def body(_, current):
+                rounds.append(current.number)
+                if current.number > 0:
+                    return current.done(None)
+                slow = current.step.run("slow", refused.wait)
+                branches.append(asyncio.gather(slow, undo(current.step), return_exceptions=True))
+                await undoing.wait()
+                returned.set()
+                return 0
+
+            async def wait():
+                with suppress(QuorumQError):
+                    await context.step.wait_for("go")
+                refused.set()
+
+            await asyncio.gather(context.step.loop("rounds", 0, body), wait())
+
+        def script():
+            handle = self.enqueue()
+            self.assertTrue(returned.wait(DEADLINE))
+            handle.cancel()
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+
+        self.run_with(handler, script)
+        self.assertEqual(set(rounds), {0})
+
     def test_the_failed_refund_of_a_branch_is_owed(self):
         effects, down = [], {"ship"}
 

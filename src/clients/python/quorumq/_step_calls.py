@@ -14,7 +14,7 @@ import string
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
@@ -52,7 +52,7 @@ from ._schema import Schema
 from ._settlement import is_shutdown
 from ._step_errors import Origin, restore_error, with_origin
 from ._step_execution import StepAttempt, StepExecution, ended_round, unstorable
-from ._step_log import Call, Item, round_prefix
+from ._step_log import Call, Item, Withdrawn, round_prefix
 from ._values import decode_value, encode_value
 
 T = TypeVar("T", default=Any)
@@ -221,7 +221,9 @@ class StepCalls:
         async with self._arguments("loop"):
             name = self._call_of(own, "loop").name
 
-        async def checkpoint(rounds: int, value: Any, is_done: bool) -> Json:
+        async def checkpoint(
+            rounds: int, value: Any, is_done: bool, *, must_be_stored: bool = False
+        ) -> Json:
             """Stores the state after some rounds, unless that has been done."""
             async with self._storing_state():
                 result = _encode(name, "result" if is_done else "state", value)
@@ -231,7 +233,7 @@ class StepCalls:
                 stored = {"name": name, "kind": "loop", "state": state, **fields}
                 item = Item("checkpoint", fields | {"done": is_done}, stored)
                 call = self._call_of(own, "loop", item)
-            call.rounds = rounds
+            call.rounds, call.must_be_stored = rounds, must_be_stored
             async with self._storing_state():
                 return await self._perform(call)
 
@@ -250,8 +252,13 @@ class StepCalls:
             value = await self.awaited(body(_decode(None, step), inner, number), name)
             is_done = isinstance(value, LoopResult)
             is_ending = self.execution.log.ending is not None or self.execution.is_probed
-            if not is_done and is_ending and not self.is_cleanup:
-                # A body that ignores errors must not keep its task from ending.
+            if not is_done and not self.is_cleanup:
+                if not is_ending:
+                    with suppress(Withdrawn):
+                        step = await checkpoint(number + 1, value, False, must_be_stored=True)
+                        continue
+                # A body that ignores errors must not keep its task from ending. A replay calls this
+                # whenever the checkpoint is not stored, even if the body had returned in time.
                 await inner.run("(next round)", lambda: None, None, {})
             step = await checkpoint(number + 1, value.result if is_done else value, is_done)
         self.execution.rounds.pop(name, None)

@@ -34,7 +34,7 @@ from ._pipeline import Pipeline
 from ._records import Json, Task, data_of
 from ._settlement import ABANDON, Settlement, failure, fields_of_failed_step
 from ._step_errors import Origin, with_origin
-from ._step_log import Call, Item, StepLog, has_finished, is_untaken, round_prefix
+from ._step_log import Call, Item, StepLog, Withdrawn, has_finished, is_untaken, round_prefix
 
 logger = logging.getLogger("quorumq.worker")
 
@@ -754,7 +754,7 @@ class StepExecution:
                 # As in the cleanup, it goes on only after the outcomes and refusals of the others.
                 is_next = not any(one.has_outcome and self._is_wanted(one) for one in self._calls)
                 if is_next and call.is_due and call.item is not None:
-                    self._on_stored(call, call.item.step or {})
+                    self._skip_checkpoint(call, call.item)
             elif not call.has_outcome or is_untaken(call.step or {}):
                 call.learn({"name": call.name, "kind": call.kind, "state": "canceled"})
                 self.changed()
@@ -864,7 +864,7 @@ class StepExecution:
                 continue
             if call.kind == "loop" and call.item and self.was_refused and not call.is_cleanup:
                 # A checkpoint would drop a refused step, and a replay would then complete the task.
-                self._on_stored(call, call.item.step or {})
+                self._skip_checkpoint(call, call.item)
                 continue
             call.is_busy, call.busy_since = True, time.monotonic()
             call.has_turn = call.is_compensation
@@ -926,6 +926,12 @@ class StepExecution:
 
         self._changes += 1
         self._spawn(store())
+
+    def _skip_checkpoint(self, call: Call, item: Item) -> None:
+        if call.must_be_stored:
+            self._reject(call, Withdrawn())
+        else:
+            self._on_stored(call, item.step or {})
 
     def _on_stored(self, call: Call, step: Json) -> None:
         if call.rounds is not None:

@@ -36,6 +36,10 @@ class Item:
     """The step that it stores, unless the response has another."""
 
 
+class Withdrawn(Exception):
+    """See `Call.must_be_stored`."""
+
+
 @dataclass(eq=False)
 class Call:
     """A step that the handler has called and not received yet."""
@@ -52,6 +56,8 @@ class Call:
     """For a wait: raises ValueError if the step's signal is invalid."""
     rounds: int | None = None
     """For a checkpoint: the number of rounds that it stores."""
+    must_be_stored: bool = False
+    """For a checkpoint: whether it raises `Withdrawn` where it would otherwise stay unstored."""
     has_handle: bool = False
     """Whether it lasts while nothing awaits it."""
     thread: int = field(default_factory=threading.get_ident)

@@ -34,7 +34,11 @@ export interface CallSpec {
   readonly onStored?: ((step: StoredStep) => void) | undefined;
   /** For a checkpoint: the number of rounds that it stores. */
   readonly rounds?: number | undefined;
+  /** For a checkpoint: whether it throws `withdrawn` where it would otherwise stay unstored. */
+  readonly mustBeStored?: boolean | undefined;
 }
+
+export const withdrawn = Symbol("withdrawn");
 
 const ignore = () => undefined;
 

@@ -24,7 +24,7 @@ import { emitWarning } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { realClock, realTimers } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
-import { Call, type CallSpec, isStepName, type StepRequest } from "./call.ts";
+import { Call, type CallSpec, isStepName, type StepRequest, withdrawn } from "./call.ts";
 import {
   type CleanupHooks,
   type Departure,
@@ -783,6 +783,7 @@ export class StepExecution implements StepListener {
       // A checkpoint would drop a refused step, and a replay would then complete the task.
       const isUnstored =
         kind === "loop" && (this.phase === "probing" || (this.wasRefused && !spec.isCleanup));
+      if (isUnstored && spec.mustBeStored) throw withdrawn;
       const { step = request.step }: StepResponse = isUnstored
         ? {}
         : await this.send(request.op, call.fields + request.fields);

@@ -25,7 +25,7 @@ import type {
   WaitForBatchOptions,
   WaitForOptions,
 } from "./api.ts";
-import { type CallSpec, isStepName, type StepRequest } from "./call.ts";
+import { type CallSpec, isStepName, type StepRequest, withdrawn } from "./call.ts";
 import { skippedHandler } from "./conclusion.ts";
 import type { StepExecution } from "./execution.ts";
 import {
@@ -449,6 +449,21 @@ function afterOutput({ link }: StepExecution, request: StepRequest) {
   );
 }
 
+function checkpointOf(name: string, rounds: number, value: unknown, isDone: boolean): StepRequest {
+  const json = stepValueJson(name, isDone ? "result" : "state", value);
+  const result = json === undefined ? undefined : JSON.parse(json);
+  const step = {
+    name,
+    kind: "loop",
+    state: isDone ? "completed" : "running",
+    rounds,
+    result,
+  } as const;
+  const fields =
+    fieldsOf({ rounds, done: isDone || undefined }) + (json ? `,"result":${json}` : "");
+  return { op: "checkpoint", fields, step };
+}
+
 async function loop(
   { execution, scope, promise, perform }: StepCall,
   source: ExecutionSource,
@@ -461,22 +476,18 @@ async function loop(
   const name = scope.prefix + own;
   const { isCleanup } = scope;
   /** Stores the state after some rounds, unless that has been done. The handler awaits only the end. */
-  const checkpoint = async (rounds: number, value: unknown, isDone: boolean) => {
-    const json = stepValueJson(name, isDone ? "result" : "state", value);
-    const result = json === undefined ? undefined : JSON.parse(json);
-    const step = {
-      name,
-      kind: "loop",
-      state: isDone ? "completed" : "running",
-      rounds,
-      result,
-    } as const;
-    const fields =
-      fieldsOf({ rounds, done: isDone || undefined }) + (json ? `,"result":${json}` : "");
+  const checkpoint = async (
+    rounds: number,
+    value: unknown,
+    isDone: boolean,
+    mustBeStored = false,
+  ) => {
+    const request = checkpointOf(name, rounds, value, isDone);
     const spec = {
       kind: "loop",
       rounds,
-      begin: () => afterOutput(execution, { op: "checkpoint", fields, step }),
+      mustBeStored,
+      begin: () => afterOutput(execution, request),
     } as const;
     return isDone
       ? perform(own, spec)
@@ -510,19 +521,32 @@ async function loop(
     let next: unknown;
     try {
       next = await body(decodeValue(step.result) as never, { step: inner, round, done });
-      // A body that ignores errors must not keep its task from ending.
-      if (!(next instanceof LoopEnd) && execution.refusesWork && !isCleanup)
-        await inner.run("(next round)", () => undefined);
     } catch (error) {
       throw asOwn(error);
     }
-    if (execution.isDropped(scope.rounds)) return neverSettles();
     const isDone = next instanceof LoopEnd;
+    const value = isDone ? (next as LoopEnd).result : next;
+    const store = (mustBeStored: boolean) =>
+      execution.isDropped(scope.rounds)
+        ? neverSettles()
+        : checkpoint(round + 1, value, isDone, mustBeStored);
+    // A body that ignores errors must not keep its task from ending, so a step precedes the next round.
+    // A replay calls it whenever the checkpoint is not stored, even if the body had returned in time.
+    const mayBeRefused = !isDone && !isCleanup;
     try {
-      step = await checkpoint(round + 1, isDone ? (next as LoopEnd).result : next, isDone);
+      if (!mayBeRefused || !execution.refusesWork) {
+        step = await store(mayBeRefused);
+        continue;
+      }
     } catch (error) {
-      return fail(error);
+      if (error !== withdrawn) return fail(error);
     }
+    try {
+      await inner.run("(next round)", () => undefined);
+    } catch (error) {
+      throw asOwn(error);
+    }
+    step = await store(false).catch(fail);
   }
   execution.exitLoop(name);
   return decodeValue(step.result);
