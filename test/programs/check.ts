@@ -40,10 +40,11 @@ export async function checkHistory(history: History): Promise<void> {
 const isClosed = (event: TaskEvent) => event.kind === "saw" && event.outcome === closed;
 const isFailure = ({ outcome }: Saw) => outcome.startsWith("!");
 
-/** Returns the steps that can have had an outcome. Most outcomes name their step. */
+/** Returns the steps that can have had an outcome. Most outcomes name their step, which may be one in a loop. */
 function sourcesOf({ steps, outcome }: Saw): readonly string[] {
   const words = outcome.split(" ");
-  const named = words[0] === "from" ? [] : steps.filter((name) => words.includes(name));
+  const isStep = (word: string) => steps.some((name) => `${word}/`.startsWith(`${name}/`));
+  const named = words[0] === "from" ? [] : words.filter(isStep);
   return named.length > 0 ? named : steps;
 }
 

@@ -187,6 +187,10 @@ test("a child's failure stands if a retry reopens only the sleep that it has rac
   await assertAgrees(await runTrial(generateTrial(928953685)));
 });
 
+test("a loop's failure stands if a retry reopens only a wait that its round has left behind", async () => {
+  await assertAgrees(await runTrial(generateTrial(406376074)));
+});
+
 test("a loop that ends after a cancel does not poll while another branch waits", async () => {
   const undo: Node = { kind: "sleep", id: 3, ms: 8000, cleanup: true };
   const nodes: Node[] = [
