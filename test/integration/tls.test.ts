@@ -190,7 +190,8 @@ test("three nodes form a cluster; one without TLS takes part while TLS is option
   });
   // In plaintext, because the leader may be the node without TLS.
   await httpClient(first.url, { timeoutMs: deadlineMs }).tasks.enqueue("a", 1);
-  assert.equal((await fetch(`${third.url}/readyz`)).status, 200);
+  // Neither its promotion nor that create has waited for it.
+  await until("the third is ready", async () => (await fetch(`${third.url}/readyz`)).ok);
   await stop(servers);
 });
 
