@@ -224,6 +224,24 @@ test("a loop throws in every execution if a cancel overtakes the checkpoint of a
   await assertAgrees(await runTrial(generateTrial(602265997)));
 });
 
+test("a loop compensates if its round has ended while the failed handler waited for a step", async () => {
+  const round: Node = {
+    kind: "seq",
+    nodes: [
+      { kind: "run", id: 3 },
+      { kind: "io", ms: 500 },
+    ],
+  };
+  const loop: Node = { kind: "loop", id: 2, times: 2, body: round };
+  const nodes: Node[] = [
+    { kind: "try", body: loop, finally: { kind: "run", id: 4, cleanup: true } },
+    { kind: "run", id: 5, ms: 10_000 },
+    { kind: "run", id: 6, ms: 100, fails: 1, error: "FailTask" },
+  ];
+  const programs = [{ body: { kind: "all", id: 1, nodes } as const }];
+  await assertAgrees(await runTrial({ ...calm, programs }));
+});
+
 test("a difference is reduced to the nodes that cause it", async () => {
   const endless: Node = { kind: "wait", id: 1000, signal: "never" };
   const body: Node = { kind: "seq", nodes: [{ kind: "run", id: 1001, ms: 5 }, endless] };

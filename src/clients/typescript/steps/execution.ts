@@ -783,7 +783,11 @@ export class StepExecution implements StepListener {
       // A checkpoint would drop a refused step, and a replay would then complete the task.
       const isUnstored =
         kind === "loop" && (this.phase === "probing" || (this.wasRefused && !spec.isCleanup));
-      if (isUnstored && spec.mustBeStored) throw withdrawn;
+      if (isUnstored && spec.mustBeStored) {
+        // The loop gets as much time to call its next step as after an outcome.
+        this.deliveredRealMs = realClock.monotonicMs();
+        throw withdrawn;
+      }
       const { step = request.step }: StepResponse = isUnstored
         ? {}
         : await this.send(request.op, call.fields + request.fields);
