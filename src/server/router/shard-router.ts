@@ -198,6 +198,7 @@ export class ShardRouter implements Router, ShardListener {
       metrics: this.metrics.claim,
       traces: this.metrics.traces,
       nowMs: () => clock.monotonicMs(),
+      wallMs: () => clock.wallMs(),
       sources: (tenant) => this.sources(tenant),
       serves: (source) =>
         this.sourceOf(source.id) === source && (source.leads || this.forwardsClaims),

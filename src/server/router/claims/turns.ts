@@ -8,6 +8,7 @@ import type { WorkQueue, WorkSource } from "./work-source.ts";
 export interface TurnDeps {
   readonly timers: Timers;
   nowMs(): number;
+  wallMs(): number;
   /** Returns the number of tasks that claims want from a queue now. */
   wanted(queue: WorkQueue): number;
   wake(source: WorkSource, queue: WorkQueue): void;
@@ -126,8 +127,9 @@ export class Turns {
     }
     idle.isCurrent = true;
     // Without further chances, a queue whose worker has come back might never win a permit. All idle
-    // queues get theirs at the same time, so that the pauses do not add up.
-    return nowMs >= idle.ignoredFromMs && nowMs % yieldMsMax >= this.chanceMs(queue);
+    // queues get theirs at the same time, so that the pauses do not add up, and on all nodes, or one of
+    // these would take the permits that another leaves.
+    return nowMs >= idle.ignoredFromMs && this.deps.wallMs() % yieldMsMax >= this.chanceMs(queue);
   }
 
   private chanceMs(queue: WorkQueue): number {

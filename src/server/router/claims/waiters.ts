@@ -42,6 +42,7 @@ export interface WaiterDeps {
   readonly traces: RouterMetrics["traces"];
   /** Returns monotonic time in ms. */
   nowMs(): number;
+  wallMs(): number;
   /** Returns the shards in which claims on this node may find work of a tenant. */
   sources(tenant: string): readonly WorkSource[];
   /** Returns false if the source has been replaced, or no longer serves claims. */

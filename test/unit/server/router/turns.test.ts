@@ -207,6 +207,20 @@ test("a higher priority that comes back gets the permits again", () => {
   deepEqual(raise(10), [ofA, permits - ofA]);
 });
 
+test("nodes give an idle queue its chances at the same time, whenever they have started", () => {
+  const [first, second] = [0, 125].map((uptimeMs) => {
+    const { h, open, wait } = begin(9);
+    h.uptimeMs = uptimeMs;
+    waitOnOtherNode(h, "b");
+    wait("a", 50);
+    return Array.from({ length: 40 }, (_, i) => {
+      h.effects.advance(20);
+      return open(i + 1)[0];
+    });
+  });
+  deepEqual(first, second);
+});
+
 test("a key's permit is not left for long to a queue that is busy with other keys", () => {
   const { h, open, wait, answer } = begin(0, "ann");
   waitOnOtherNode(h, "a");

@@ -138,11 +138,14 @@ export class WaitersHarness {
   readonly released: Grant[] = [];
   /** Whether claims are also forwarded to leaders on other nodes. */
   passesOn = false;
+  /** How long the process had run when the test began. */
+  uptimeMs = 0;
   readonly waiters = new Waiters({
     timers: this.effects.timers,
     traces: null,
     metrics: { tasks: { add: () => undefined }, seconds: { observe: () => undefined } },
-    nowMs: () => this.effects.nowMs,
+    nowMs: () => this.effects.nowMs + this.uptimeMs,
+    wallMs: () => this.effects.nowMs,
     sources: () =>
       this.shards.filter(({ leads }) => leads || this.passesOn).map(({ asShard }) => asShard),
     serves: ({ leads }) => leads || this.passesOn,
