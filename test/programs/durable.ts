@@ -9,7 +9,7 @@ import type { TestServerLink } from "../../src/clients/typescript/system.ts";
 import { realClock, realTimers } from "../../src/clients/typescript/system.ts";
 import type { Timers } from "../../src/common/base/effects.ts";
 import { Stream } from "../sim/random.ts";
-import type { Fault, Trial } from "./generator.ts";
+import { type Fault, shortAttemptMs, type Trial } from "./generator.ts";
 import { Difference, type History, type Saw, type TaskEvent } from "./history.ts";
 import { Interpreter, type Steps, type World } from "./interpreter.ts";
 import { VirtualNode } from "./node.ts";
@@ -20,8 +20,8 @@ const leaseSeconds = 10;
 const partitionMs = 14_000;
 /** Longer than any wait of a program. Unfinished tasks hang if nothing happens for this long. */
 const silenceMs = 150_000;
-/** Without faults: the longest attempt, and the interval at which a running handler looks at its waits. */
-const slackMs = 4000;
+/** Covers the interval at which a running handler looks at its waits. */
+const pollMs = 1500;
 const permits = 2;
 
 const ignore = () => undefined;
@@ -122,7 +122,9 @@ export class DurableRun {
       if (reason) throw new Difference("a rejection was not handled", `${(reason as Error).stack}`);
       const isCalm = this.faults.length === 0 && !JSON.stringify(trial).includes('"limit"');
       const { events, failedWorkers } = this;
-      return { events, tasks, failedWorkers, slackMs: isCalm && this.isOutage ? slackMs : null };
+      const slackMs =
+        isCalm && this.isOutage ? (trial.attemptMsMax ?? shortAttemptMs) + pollMs : null;
+      return { events, tasks, failedWorkers, slackMs };
     } finally {
       process.off("unhandledRejection", onRejection);
     }

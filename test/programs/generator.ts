@@ -36,11 +36,15 @@ export interface Trial {
   readonly parks: boolean;
   /** The longest time that a request or a response is under way. */
   readonly latencyMs: number;
+  /** The longest attempt of a step. Default: `shortAttemptMs`. */
+  readonly attemptMsMax?: number;
   /** Which task an operator retries when a program has not completed, and the outage has ended. */
   readonly retries?: "parent" | "child";
   readonly faults: readonly Fault[];
   readonly programs: readonly Program[];
 }
+
+export const shortAttemptMs = 2500;
 
 export interface Features {
   readonly concurrency: boolean;
@@ -48,6 +52,8 @@ export interface Features {
   /** The durations of sleeps and timeouts, and those of attempts and backoffs. */
   readonly waitsMs: readonly number[];
   readonly workMs: readonly number[];
+  /** The longest work outside steps. */
+  readonly ioMsMax: number;
 }
 
 interface Place {
@@ -135,7 +141,7 @@ export class ProgramGenerator {
   private io(body?: Call): Node {
     return {
       kind: "io",
-      ...this.sometimes(0.6, { ms: this.random.pick([1, 3, 20]) }),
+      ...this.sometimes(0.6, { ms: this.random.pick([1, 3, this.features.ioMsMax]) }),
       ...(body && { body }),
     };
   }
@@ -224,12 +230,16 @@ export class ProgramGenerator {
 export function generateTrial(seed: number): Trial {
   const random = new Stream(seed, "programs");
   const parks = random.chance(0.6);
+  // Some attempts outlast the time for which a failed handler waits for them.
+  const isSlow = seed % 5 === 0;
+  const attemptMsMax = isSlow ? 8000 : shortAttemptMs;
   const generator = new ProgramGenerator(random, {
     concurrency: random.chance(0.8),
     // Only an execution that its worker keeps can return a permit.
     limiter: parks && random.chance(0.25),
     waitsMs: [1, 50, 700, 4000, 15_000, 45_000, 80_000],
-    workMs: [1, 5, 300, 1200, 2500],
+    workMs: [1, 5, 300, 1200, attemptMsMax],
+    ioMsMax: isSlow ? 300 : 20,
   });
   const programs = Array.from({ length: random.between(1, 3) }, () => generator.program());
   const fault = (): Fault => {
@@ -250,6 +260,7 @@ export function generateTrial(seed: number): Trial {
     workers: random.between(1, 2),
     parks,
     latencyMs: random.pick([0, 2, 10]),
+    attemptMsMax,
     ...(random.chance(0.7) && { retries: random.pick(["parent", "child"] as const) }),
     faults: withCancels(Array.from({ length: random.between(0, 3) }, fault)),
     programs,
