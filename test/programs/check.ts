@@ -337,8 +337,12 @@ class TaskCheck {
     }
     const { outcome, wasCanceled } = this.end;
     const own = outcome.startsWith("!") ? "failed" : "completed";
+    // An error outside steps may have cut the cleanup short, which must show.
+    const isBroken = wasCanceled && outcome.startsWith("!Bug");
     const isAllowed =
-      state === "canceled" ? this.reference.around.mayBeCanceled : state === own && !wasCanceled;
+      state === "canceled"
+        ? this.reference.around.mayBeCanceled && !isBroken
+        : state === own && (!wasCanceled || isBroken);
     if (!isAllowed || (state === "completed" && describeValue(result) !== outcome))
       this.differ("the task had a wrong outcome", `${state} ${result ?? error}, not ${outcome}`);
     if (this.hook === "running" && !this.isUnstarted) this.differ("a hook did not run");

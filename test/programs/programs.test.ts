@@ -1,6 +1,7 @@
 /** A short run of random programs with fixed seeds. `npm run test:programs` is the long one. */
 import { equal, ok } from "node:assert/strict";
 import { test } from "node:test";
+import { DurableRun } from "./durable.ts";
 import { generateTrial, type Trial } from "./generator.ts";
 import type { Node } from "./program.ts";
 import { describeFailure, type Failure, runSeed, runTrial, shrink } from "./search.ts";
@@ -240,6 +241,22 @@ test("a loop compensates if its round has ended while the failed handler waited 
   ];
   const programs = [{ body: { kind: "all", id: 1, nodes } as const }];
   await assertAgrees(await runTrial({ ...calm, programs }));
+});
+
+const slow: Node = { kind: "run", id: 2, ms: 8000 };
+
+test("an error outside steps does not repeat a slow step", async () => {
+  const bug: Node = { kind: "seq", nodes: [{ kind: "sleep", id: 3, ms: 50 }, { kind: "throw" }] };
+  const programs = [{ body: { kind: "all", id: 1, nodes: [bug, slow] } as const }];
+  await assertAgrees(await runTrial({ ...calm, attemptMsMax: 8000, programs }));
+});
+
+test("a hook does not overtake the slow step of a `Promise.all` that has rejected", async () => {
+  const body: Node = { kind: "all", id: 1, nodes: [slow, failing(3)] };
+  const programs = [{ body, hook: { kind: "run", id: 4 } as const }];
+  const { events } = await new DurableRun({ ...calm, programs }).run();
+  const hook = events.find((event) => event.kind === "attempt" && event.name === "n4");
+  ok(hook && hook.ms >= 8000, `began at ${hook?.ms}`);
 });
 
 test("a difference is reduced to the nodes that cause it", async () => {

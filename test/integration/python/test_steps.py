@@ -1254,6 +1254,59 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script, on_cancel=on_cancel)
 
+    @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 0)
+    def test_an_error_outside_steps_does_not_repeat_a_slow_step(self):
+        effects = []
+
+        async def handler(payload, context):
+            begun = asyncio.Event()
+
+            async def charge():
+                effects.append("charge")
+                begun.set()
+                await asyncio.sleep(3 * _step_execution._INSPECTION_SECONDS)
+
+            async def query():
+                if context.task.attempts == 1 and not effects:
+                    await begun.wait()
+                    raise ConnectionResetError
+
+            await asyncio.gather(query(), context.step.run("charge", charge))
+
+        self.run_with(handler, lambda: self.enqueue(**AT_ONCE).result(DEADLINE))
+        self.assertEqual(effects, ["charge"])
+
+    def test_an_error_that_cuts_a_cleanup_short_fails_the_task_until_a_retry(self):
+        effects, flaws = [], []
+
+        async def handler(payload, context):
+            async def body(_, current):
+                return "x" * 2**21 if "state" in flaws else current.done(None)
+
+            await context.step.run("charge", lambda: effects.append("charge"))
+            try:
+                await context.step.wait_for("go")
+            except QuorumQError as error:
+                await context.step.cleanup.loop("undo", 0, body)
+                if "error" in flaws:
+                    raise ConnectionResetError  # noqa: B904
+                await context.step.cleanup.run("refund", lambda: effects.append("refund"))
+                raise ValueError("the order has failed") from error
+
+        def script():
+            for flaw in ("state", "error"):
+                effects[:], flaws[:] = [], [flaw]
+                handle = self.enqueue()
+                self.suspended(handle)
+                handle.cancel()
+                self.assertIn("the cleanup may be incomplete", str(self.failure_of(handle)))
+                flaws.clear()
+                self.client.tasks.retry(handle.id)
+                self.assertEqual(self.failure_of(handle).state, "canceled")
+                self.assertEqual(effects, ["charge", "refund"])
+
+        self.run_with(handler, script)
+
     def test_a_failure_without_a_compensation_keeps_the_children(self):
         async def handler(payload, context):
             child = context.step.invoke(new_queue(), 1, name="child")

@@ -36,6 +36,7 @@ async def conclude(
     """Raises TaskSuspended or TaskAborted if the task is given up instead."""
     execution, log = calls.execution, calls.execution.log
     was_ending, had_seen_ending = log.ending is not None, execution.has_seen_ending
+    was_refused = execution.was_refused
     outcome = await _drain(calls, given)
     if log.ending is None and isinstance(outcome, BaseException):
         settlement = await _report(calls, outcome)
@@ -59,7 +60,8 @@ async def conclude(
             await calls.on_loop(execution.confirm_ending)
         if not is_over or (log.ending or {})["state"] == "canceled":
             return await _report(calls, failed)
-    failed = failed or await _check_unwinding(calls)
+    broken = _broken_cleanup(execution, outcome) if was_refused else None
+    failed = failed or await _check_unwinding(calls, broken)
     execution.is_cleanup_over = True
     hook = hook_of(_error_of_ending(execution, log.ending or {}))
     if hook is None:
@@ -75,25 +77,53 @@ async def conclude(
     return await _report(calls, outcome) if isinstance(outcome, BaseException) else _CLEANED_UP
 
 
-async def _check_unwinding(calls: StepCalls) -> FailTask | None:
-    """A new step that is refused can end the handler before the steps that it would undo."""
-    name = calls.execution.log.unreached_work() if calls.execution.was_refused else None
-    if name is None:
+def _broken_cleanup(execution: StepExecution, error: HandlerOutcome) -> str | None:
+    """Describes a handler's own error, which may have skipped the rest of its compensation."""
+    if not isinstance(error, Exception):
         return None
-    # A retry then runs only the cleanup.
-    await calls.on_loop(calls.execution.confirm_ending)
-    return FailTask(
+    if origin_of(error) is not None and error is not execution.violation:
+        return None
+    text = failure(error).fields["error"]
+    if text == (execution.log.ending or {}).get("error"):
+        return None
+    return (
+        f"the cleanup may be incomplete, because the handler has raised: {text}. Retry the task to "
+        "finish it. If the error only replaces that of a step, raise it `from` that one"
+    )
+
+
+def _unreached_cleanup(execution: StepExecution) -> str | None:
+    """A new step that is refused can end the handler before the steps that it would undo."""
+    name = execution.log.unreached_work() if execution.was_refused else None
+    return name and (
         f"the cleanup has not reached the completed step {name!r}, which may not be undone. "
         "If the code has changed, retry the task with the earlier code to finish the cleanup"
     )
+
+
+async def _check_unwinding(calls: StepCalls, broken: str | None) -> FailTask | None:
+    """Returns the failure of a task whose cleanup may be incomplete."""
+    reason = _unreached_cleanup(calls.execution) or broken
+    if reason is None:
+        return None
+    # A retry then runs only the cleanup.
+    await calls.on_loop(calls.execution.confirm_ending)
+    return FailTask(reason)
 
 
 async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:
     has_raised = isinstance(outcome, BaseException)
     origin = origin_of(outcome) if isinstance(outcome, BaseException) else None
     cause = None if origin is None else origin.name
-    await calls.on_loop(lambda: calls.execution.drain(has_raised=has_raised, cause=cause))
-    return calls.execution.violation or outcome
+    execution = calls.execution
+    is_own = isinstance(outcome, Exception) and origin is None and execution.violation is None
+    is_retried = is_own and (
+        isinstance(outcome, PostponeTask) or not _is_last_failure(execution, outcome)
+    )
+    await calls.on_loop(
+        lambda: execution.drain(has_raised=has_raised, cause=cause, is_retried=is_retried)
+    )
+    return execution.violation or outcome
 
 
 async def _report(calls: StepCalls, error: BaseException) -> Settlement:
@@ -121,7 +151,7 @@ async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     return replace(failure(error, is_final=is_final), is_last=fields["outcome"] == "failed")
 
 
-def _is_last_failure(execution: StepExecution, error: BaseException) -> bool:
+def _is_last_failure(execution: StepExecution, error: HandlerOutcome) -> bool:
     """Whether no attempt follows. If one is expected in vain, the task gets a cleanup."""
     task = execution.link.task
     attempts = 1 if execution.log.has_progressed else task.attempts

@@ -55,6 +55,8 @@ _GRACE_SECONDS = 0.1
 _OVERRUN_SECONDS = 1
 # How long the steps in progress may delay the report of the handler's error.
 _DRAIN_SECONDS = 5
+# The same for work that the next attempt would repeat. It may be waiting for the failed branch.
+_WORK_DRAIN_SECONDS = 300
 # How long an interrupted step may run again after a cancel, before it is aborted.
 _REPEAT_SECONDS = 10
 # For how long a running compensation keeps work from beginning, and the reverse.
@@ -358,12 +360,12 @@ class StepExecution:
         self._announce_ending()
         return self._reason_of_ending()
 
-    async def drain(self, *, has_raised: bool, cause: str | None) -> None:
+    async def drain(self, *, has_raised: bool, cause: str | None, is_retried: bool) -> None:
         """Called when the handler has ended.
 
-        If it has returned, its last calls begin, and its work finishes. Otherwise this waits
-        briefly for the steps in progress, which the next attempt would repeat. `cause` is the step
-        whose error it has raised.
+        If it has returned, its last calls begin, and its work finishes. Otherwise this waits for
+        the steps in progress, which the next attempt would repeat. `cause` is the step whose error
+        it has raised, and `is_retried` tells whether it starts again after that error.
         """
         self._check_awaited()
         if not self._is_started:
@@ -375,7 +377,9 @@ class StepExecution:
 
         def is_overdue() -> bool:
             self._wake_in(_INSPECTION_SECONDS)
-            return time.monotonic() >= deadline
+            is_working = any(one.signal.reason is None for one in self._attempts.values())
+            would_repeat = is_retried and is_working and self.log.ending is None
+            return time.monotonic() >= deadline + (_WORK_DRAIN_SECONDS if would_repeat else 0)
 
         def has_cleaned_up() -> bool:
             if any(call.is_awaited or call.is_busy for call in self._calls):

@@ -1,6 +1,7 @@
 /** What an execution does when its handler has returned or thrown: report that, and clean up. */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { finishOutcomes } from "../../../common/base/task/steps.ts";
+import { describeThrown } from "../error-text.ts";
 import {
   FailTask,
   isFinalFailure,
@@ -42,6 +43,7 @@ export async function conclude(
     if (ending === null || execution.phase === "probing") return outcome;
     if (!ending.final && isUndisturbed(execution, outcome)) return outcome;
     const { hasSeenEnding } = execution;
+    const broken = brokenCleanup(execution, outcome, ending);
     const origin = outcome.hasThrown ? originOf(outcome.value) : undefined;
     if (!ending.unwound) await execution.unwindBranches(origin?.name, origin === null);
     const lost = execution.branchFailures.at(0);
@@ -53,7 +55,7 @@ export async function conclude(
       if (isOver) await execution.confirm();
       if (!isOver || ending.state === "canceled") return await reported(execution, failure);
     }
-    failure ??= await checkUnwinding(execution);
+    failure ??= await checkUnwinding(execution, broken);
     execution.isCleanupOver = true;
     await execution.until(() => !execution.hasOpenCalls(true));
     outcome = await runHook(execution, ending);
@@ -73,7 +75,7 @@ export async function conclude(
 
 /**
  * Lets the last calls of a handler that has returned begin, and its work finish. After an error, waits
- * briefly for the steps in progress, which the next attempt would otherwise repeat.
+ * for the steps in progress, which the next attempt would otherwise repeat.
  */
 async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise<HandlerOutcome> {
   execution.phase = outcome.hasThrown ? "closed" : "finishing";
@@ -82,16 +84,15 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
     await execution.finishBranches();
     await execution.leased();
   }
-  let isOverdue = false;
-  const isDone = () => !execution.hasOpenCalls(outcome.hasThrown && !isOverdue);
+  const isDone = () => !execution.hasOpenCalls(outcome.hasThrown);
   if (!isDone()) {
     execution.link.restartTimeLimit();
-    const timer = realTimers.after(constants.clientStepDrainMs, () => {
-      isOverdue = true;
-      execution.changed();
-    });
-    await execution.until(isDone);
-    timer.cancel();
+    await waitAtMost(execution, constants.clientStepDrainMs, isDone);
+    if (outcome.hasThrown) {
+      const isSafe = () => !execution.hasRunningWork || !isRetried(execution, outcome.value);
+      await waitAtMost(execution, constants.clientStepWorkDrainMs, isSafe);
+    }
+    await execution.until(() => !execution.hasOpenCalls(false));
     // A step that has begun meanwhile gets its retries too.
     if (!outcome.hasThrown && execution.owesCalls) return drain(execution, outcome);
   }
@@ -100,6 +101,23 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
   if (skipped !== null) execution.failForSkipping(skipped);
   const { violation } = execution;
   return violation === null ? outcome : { hasThrown: true, value: violation };
+}
+
+async function waitAtMost(execution: StepExecution, ms: number, isDone: () => boolean) {
+  if (isDone()) return;
+  let isOverdue = false;
+  const timer = realTimers.after(ms, () => {
+    isOverdue = true;
+    execution.changed();
+  });
+  await execution.until(() => isOverdue || isDone());
+  timer.cancel();
+}
+
+/** Whether the handler starts again after this error, to continue its work. */
+function isRetried(execution: StepExecution, error: unknown): boolean {
+  if (execution.log.ending !== null || execution.violation !== null) return false;
+  return error instanceof PostponeTask || (!originOf(error) && !isLastFailure(execution, error));
 }
 
 /** Tells the server how the handler has failed. If the task was canceled meanwhile, loads its ending. */
@@ -146,16 +164,36 @@ function failureOf({ name, error = "" }: StoredStep): HandlerOutcome {
   };
 }
 
+/**
+ * Describes the error with which a handler has ended after a refusal, unless that is of a step, or the
+ * reason for the cleanup. The handler may have skipped the rest of its compensation.
+ */
+function brokenCleanup(execution: StepExecution, outcome: HandlerOutcome, ending: Ending) {
+  const { hasThrown, value } = outcome;
+  if (!hasThrown || !execution.wasRefused) return null;
+  if (originOf(value) !== null && value !== execution.violation) return null;
+  const text = describeThrown(value);
+  if (text === ending.error) return null;
+  const advice =
+    "Retry the task to finish it. If the error only replaces that of a step, give it that one as its cause";
+  return `the cleanup may be incomplete, because the handler has thrown: ${text}. ${advice}`;
+}
+
 /** A new step that is refused can end the handler before the steps that it would undo. */
-async function checkUnwinding(execution: StepExecution): Promise<HandlerOutcome | undefined> {
-  const name = execution.wasRefused ? execution.log.unreachedWork() : null;
-  if (name === null) return undefined;
+function unreachedCleanup({ wasRefused, log }: StepExecution): string | null {
+  const name = wasRefused ? log.unreachedWork() : null;
+  if (name === null) return null;
+  const cause = `the cleanup has not reached the completed step "${name}", which may not be undone`;
+  return `${cause}. If the code has changed, retry the task with the earlier code to finish the cleanup`;
+}
+
+/** Returns the failure of a task whose cleanup may be incomplete. */
+async function checkUnwinding(execution: StepExecution, broken: string | null) {
+  const reason = unreachedCleanup(execution) ?? broken;
+  if (reason === null) return undefined;
   // A retry then runs only the cleanup.
   await execution.confirm();
-  const cause = `the cleanup has not reached the completed step "${name}", which may not be undone`;
-  const advice =
-    "If the code has changed, retry the task with the earlier code to finish the cleanup";
-  return { hasThrown: true, value: new FailTask(`${cause}. ${advice}`) };
+  return { hasThrown: true, value: new FailTask(reason) };
 }
 
 async function reported(execution: StepExecution, outcome: HandlerOutcome) {

@@ -354,6 +354,10 @@ export class StepExecution implements StepListener {
     return this.parked !== null;
   }
 
+  get hasRunningWork(): boolean {
+    return this.some((call) => call.isBusy && this.isWork(call));
+  }
+
   /** Returns whether any call is due or has a request in progress, or with `isWorking` also runs. */
   hasOpenCalls(isWorking: boolean): boolean {
     let busy = 0;
@@ -393,7 +397,9 @@ export class StepExecution implements StepListener {
     this.phase = "probing";
     for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
     const compensates = () => this.some((call) => call.spec.isCleanup && !call.hasOutcome);
-    const isRunning = (call: Call) => call.isBusy && (call.isAwaited || call.spec.isCleanup);
+    // The rest of a `Promise.all` that has rejected counts, or a hook's refund could overtake its charge.
+    const isRunning = (call: Call) =>
+      call.isBusy && (call.isAwaited || call.spec.isCleanup || this.isWork(call));
     const isOpen = (call: Call) => isRunning(call) || call.isAwaited || call.isDeliverable;
     await this.untilQuiet(isOpen, () => compensates() && !this.some(isRunning));
     // A request that is under way must precede the report.

@@ -236,6 +236,8 @@ export const clientConstants = {
   clientHandlerStallWarningMs: 10_000,
   /** How long the steps of a handler that has ended may take to finish and be stored. */
   clientStepDrainMs: 5_000,
+  /** The same for work that the next attempt would repeat. It may be waiting for the branch that has failed. */
+  clientStepWorkDrainMs: 300_000,
   /** How long an interrupted step may run again after a cancel, before it is aborted. */
   clientStepRepeatMs: 10_000,
   /** For how long a running compensation keeps work from beginning, and the reverse. */

@@ -167,7 +167,8 @@ describe("a branch that works outside steps before its compensation", () => {
       await drain();
       await handle.cancel();
       await drain();
-      assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["refund"]]);
+      const state = name === "its own error" ? "failed" : "canceled";
+      assert.deepEqual([(await handle.get()).state, effects], [state, ["refund"]]);
     });
   }
 });

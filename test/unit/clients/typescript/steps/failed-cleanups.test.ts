@@ -350,3 +350,46 @@ for (const [name, state, handler] of cancels) {
     assert.equal((await handle.get()).state, state);
   });
 }
+
+const flaws: Record<string, (step: Step, isBroken: boolean) => unknown> = {
+  "an error outside steps": (_, isBroken) => isBroken && Promise.reject(new Error("reset")),
+  FailTask: (_, isBroken) => isBroken && Promise.reject(new FailTask("no")),
+  "an invalid call": (step, isBroken) => step.cleanup.run(isBroken ? "" : "look", succeed),
+  "a state that is too large": (step, isBroken) =>
+    step.cleanup.loop("undo", "", (_, { done }) => (isBroken ? "x".repeat(2 ** 21) : done(0))),
+};
+
+for (const [name, flaw] of Object.entries(flaws)) {
+  for (const parkedExecutions of [0, 100]) {
+    test(`a cleanup that ${name} cuts short fails its task, and a retry finishes it (${parkedExecutions} parked)`, async (t) => {
+      const effects: string[] = [];
+      let isBroken = true;
+      const handler = async ({ step }: HandlerContext) => {
+        await step.run("charge", () => effects.push("charge"));
+        await step.sleep("z", "1h").catch(async (cause) => {
+          await flaw(step, isBroken);
+          await step.cleanup.run("refund", () => effects.push("refund"));
+          throw new Error("the order has failed", { cause });
+        });
+        await step.run("ship", () => effects.push("ship"));
+      };
+      const onCancel = (_: unknown, { step }: HandlerContext) =>
+        step.run("alert", () => effects.push("alert"));
+      const { handle, advance, client } = await startTask(t, handler, {
+        worker: { parkedExecutions },
+        config: { onCancel },
+      });
+      await advance("1m");
+      await handle.cancel();
+      await advance("1m");
+      const { state, error = "" } = await handle.get();
+      assert.equal(state, "failed");
+      assert.match(error, /the cleanup may be incomplete/u);
+      isBroken = false;
+      await client.tasks.retry(handle.id);
+      await advance("2h");
+      assert.equal((await handle.get()).state, "canceled");
+      assert.deepEqual(effects, ["charge", "alert", "refund"]);
+    });
+  }
+}
