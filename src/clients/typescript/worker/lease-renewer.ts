@@ -119,6 +119,14 @@ export class LeaseRenewer {
       lose(held, leaseLost(error));
       return;
     }
+    if (error.code === "permission_denied" && held.isRenewalAwaited) {
+      // Whatever waits for the renewal would occupy a slot until the lease expires.
+      if (held.state === "waiting") {
+        lose(held, error);
+        return;
+      }
+      held.rejectWaiters(error);
+    }
     const isUrgent = held.isRenewalAwaited || held.firstEndsMs < Number.POSITIVE_INFINITY;
     const delayMsMax = isUrgent ? constants.clientFirstHeartbeatMs : this.intervalMsMax;
     // A new stream that cannot renew the lease counts the task as running only for the grace period.

@@ -386,6 +386,11 @@ export class LeasedTask implements ProgressReporter {
     if (this.aborted !== null) return;
     this.aborted = reason;
     if (this.origin.current === this) this.origin.controller?.abort(reason);
+    this.rejectWaiters(reason);
+  }
+
+  /** Ends the waits for a heartbeat. */
+  rejectWaiters(reason: QuorumQError): void {
     for (const { reject } of this.waiters.splice(0)) reject(reason);
   }
 

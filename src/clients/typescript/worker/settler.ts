@@ -35,7 +35,7 @@ export interface SettlerEvents {
    * This iteration's settlements were written. Anything written now shares their packet and commit.
    */
   sent(): void;
-  /** The token lacks permission to settle. Called once until no denied settlement remains. */
+  /** The token lacks permission to send results. Called once until no denied result remains. */
   denied(error: QuorumQError, taskId: string): void;
   /** The server rejected the task's result or error, so the task is settled without it. */
   unstorable(error: QuorumQError, taskId: string): void;
@@ -52,7 +52,7 @@ export class Settler {
   /** Tasks in the state `settling`, by id. */
   private readonly settling = new Map<string, LeasedTask>();
   private unsent: LeasedTask[] = [];
-  /** Tasks that the token lacks permission to settle. */
+  /** Tasks whose results the token lacks permission to send. */
   private readonly denied = new Set<LeasedTask>();
   /** Whether settlements will be written at the end of this event-loop iteration. */
   isFlushDue = false;
@@ -80,8 +80,8 @@ export class Settler {
   }
 
   /**
-   * Whether the token lacks permission to settle its claims. The worker then stops claiming,
-   * because the work would be wasted, and resends the pending results until their leases expire.
+   * Whether the token lacks permission to send results. The worker then stops claiming,
+   * because all work would be wasted, and resends the pending results until their leases expire.
    */
   get isDenied(): boolean {
     return this.denied.size > 0;
@@ -197,7 +197,8 @@ export class Settler {
     held.span?.settled(error.code);
     held.isSent = false;
     if (isAmbiguous(error.code)) held.inDoubt ??= held.settlement;
-    if (error.code === "permission_denied" && !isSuspended(held.settlement)) {
+    // A token that may not nack or abandon can still complete other tasks.
+    if (error.code === "permission_denied" && resultOf(held) !== null) {
       this.deny(held, error);
       return;
     }

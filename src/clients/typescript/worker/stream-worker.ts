@@ -18,7 +18,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { Emitter } from "../emitter.ts";
 import { asQuorumQError, describeThrown } from "../error-text.ts";
-import { invalidArgument, QuorumQError } from "../errors.ts";
+import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
@@ -125,6 +125,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private grace: { readonly atMs: number; readonly timer: TimerHandle } | null = null;
   private isGraceOver = false;
   private isClosed = false;
+  /** The kinds of ack for which a missing scope has been reported on this connection. */
+  private readonly deniedKinds = new Set<SettleAcks["kind"]>();
   /** Ends the waits of failed handlers for a call of `stop`. At most one per held task. */
   private readonly stopWaiters = new Set<() => void>();
 
@@ -175,7 +177,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       defersFlush: () => this.announceBuffered(),
       finished: (held, end) => this.settled(held, end),
       sent: () => this.requestTasks(),
-      denied: (error, taskId) => this.report(error, taskId),
+      denied: (error, taskId) => {
+        const text = `no tasks are claimed while results are rejected: ${error.message}`;
+        this.warn(new QuorumQError(error.code, text, { cause: error }), false, taskId);
+      },
       unstorable: (error, taskId) => this.report(error, taskId),
     };
     this.settler = new Settler(effects, this.stream, events, this.spans);
@@ -341,6 +346,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.starting?.resolve();
     this.starting = null;
     this.isReadyPending = false;
+    this.deniedKinds.clear();
     this.settler.opened(sizeLimitsOf(cluster));
     // Only the stream that delivered them could recall them, or report their start.
     if (this.hasFixedBuffer) this.releaseUnstarted(() => true);
@@ -366,8 +372,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   }
 
   /** Reports an error that must be seen even by an application without listeners. */
-  private warn(error: QuorumQError, isReported = false): void {
-    this.report(error, undefined);
+  private warn(error: QuorumQError, isReported = false, taskId?: string): void {
+    this.report(error, taskId);
     const hasListener = isReported || this.options.onError !== undefined || this.has("error");
     warnVisibly(this.logger, error.message, hasListener);
   }
@@ -994,6 +1000,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   }
 
   private acked(acks: SettleAcks): void {
+    const [failure] = acks.failures;
+    if (failure?.code === "permission_denied" && !this.deniedKinds.has(acks.kind)) {
+      this.deniedKinds.add(acks.kind);
+      this.warn(errorOfAck(failure));
+    }
     if (acks.kind === "heartbeat_ack") this.leases.acked(acks);
     else this.settler.acked(acks);
   }

@@ -83,7 +83,7 @@ export interface TaskContext {
    * Renews the lease now. The worker also does this automatically after every third of the lease.
    * @param extendSeconds - the new duration from now, 1..86,400; defaults to the full lease.
    *   Automatic renewals never shorten it.
-   * @throws QuorumQError lease_lost, canceled or closed
+   * @throws QuorumQError lease_lost, canceled, closed or permission_denied
    */
   heartbeat(extendSeconds?: Duration): Promise<void>;
   /**
