@@ -48,6 +48,7 @@ export class SuspectIsolation {
   private isCheckDue = false;
   /** Whether the last claim for a suspect found none. The next one then waits for a tick. */
   private hasMissed = false;
+  private ignoresLeases = false;
   /** Queue time, in which leases expire, minus monotonic time, in ms. */
   private queueOffsetMs: number;
 
@@ -72,6 +73,14 @@ export class SuspectIsolation {
     this.stop();
   }
 
+  /**
+   * Records that the token lacks the scope for a settle or heartbeat. The stream then holds leases
+   * without handlers, and must not wait for them to expire.
+   */
+  denied(): void {
+    this.ignoresLeases = true;
+  }
+
   /** Records the first grant of a claim. */
   granted({ isSuspect, ids, updatedAtMs }: Grant): void {
     this.queueOffsetMs = updatedAtMs - this.deps.clock.monotonicMs();
@@ -90,7 +99,7 @@ export class SuspectIsolation {
     const { clock, held } = this.deps;
     const isOverdue = clock.monotonicMs() - phase.sinceMs >= constants.suspectWaitMs;
     const isBusy = held.hasLeaseAt(this.queueMs) || this.unheld.hasLeaseAt(clock.wallMs());
-    const leavesSuspects = !isOverdue && (isBusy || this.deps.hasUnread());
+    const leavesSuspects = !isOverdue && !this.ignoresLeases && (isBusy || this.deps.hasUnread());
     if (leavesSuspects && !this.isCheckDue) return null;
     this.isCheckDue = false;
     this.hasMissed = false;
@@ -122,8 +131,10 @@ export class SuspectIsolation {
     const { phase, deps } = this;
     if (phase === null) return;
     if (phase.kind === "running") {
-      if (deps.held.endMs(phase.id, 0) > this.queueMs) return;
-      if (this.unheld.endMs(phase.id, 0) > deps.clock.wallMs()) return;
+      const mayRun =
+        deps.held.endMs(phase.id, 0) > this.queueMs ||
+        this.unheld.endMs(phase.id, 0) > deps.clock.wallMs();
+      if (mayRun && !this.ignoresLeases) return;
       this.stop();
     }
     deps.resume();

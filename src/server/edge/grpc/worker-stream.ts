@@ -468,6 +468,7 @@ export class WorkerHandler {
       const code = results.codes[at + i] as number;
       const isGone = isLeaseGone(code);
       if (isLeaderElsewhere(code)) this.leavesWithLeases = true;
+      if (code === errorCodes.permission_denied.number) this.isolation.denied();
       const isSettle = frame.kind !== "heartbeat";
       if (code !== 0 && !isGone && isSettle) continue;
       const from = frame.idFrom[i] as number;

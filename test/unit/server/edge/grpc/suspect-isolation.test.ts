@@ -20,8 +20,8 @@ async function next(stream: Stream) {
 }
 
 /** Opens a stream that holds task 1 of three, and whose next Ready has met task 2, a suspect. */
-async function busyAtSuspect() {
-  const stream = await worker(on, { followLeader: true });
+async function busyAtSuspect(token = "worker") {
+  const stream = await worker(on, { token, followLeader: true });
   make(3);
   await until(() => on.router.readyCount === 3, "the tasks are stored");
   on.router.suspects.add(on.router.created[1]);
@@ -98,6 +98,18 @@ test("a task that never ends does not starve a suspect", async () => {
   const stream = await busyAtSuspect();
   on.advance(constants.suspectWaitMs);
   assert.equal(await next(stream), 2);
+  stream.cancel();
+});
+
+test("leases that the token may not settle do not stall a stream", {
+  timeout: 10_000,
+}, async () => {
+  const stream = await busyAtSuspect("claimer");
+  await settle(stream, 1);
+  assert.equal(await next(stream), 2);
+  stream.send(ready());
+  stream.send(complete(idOf(2), 2));
+  assert.deepEqual(new Set([await next(stream), await next(stream)]), new Set(["result_ack", 3]));
   stream.cancel();
 });
 
