@@ -261,3 +261,26 @@ class FaultTest(Case):
         )
         with worker:
             self.assertEqual(until(lambda: reasons)[0], "lease_lost")
+
+    def test_a_denied_nack_is_logged_and_the_worker_goes_on(self):
+        denial = (403, "permission_denied", {"error": "the token has no scope codeq:nack"})
+        worker = self.through(Proxy([denial], "/nack")).create_worker(
+            queues=[self.queue], handler=lambda payload: 1 / payload, concurrency=1
+        )
+        self.client.tasks.enqueue(self.queue, 0)
+        with self.assertLogs("quorumq.worker") as logs, worker:
+            until(lambda: any("codeq:nack" in line for line in logs.output))
+            self.assertEqual(self.client.tasks.enqueue(self.queue, 1).result(DEADLINE), 1)
+
+    def test_a_denied_abandon_is_logged_even_after_a_cancel(self):
+        def handler(payload, context):
+            handle.cancel()
+            until(lambda: context.abort_reason)
+
+        denial = (403, "permission_denied", {"error": "the token has no scope codeq:abandon"})
+        worker = self.through(Proxy([denial], "/abandon")).create_worker(
+            queues=[self.queue], handler=handler, lease_seconds=3
+        )
+        handle = self.client.tasks.enqueue(self.queue, 0)
+        with self.assertLogs("quorumq.worker") as logs, worker:
+            until(lambda: any("codeq:abandon" in line for line in logs.output))

@@ -390,11 +390,12 @@ class Lease:
             self.is_settled = True
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
+            is_confirmation = self._is_lost and settlement is ABANDON
             if is_content and "result" in fields:
                 await self._settle(failure(FailTask(f"the result cannot be stored: {rejection}")))
             elif is_content and "exception" in fields:
                 await self._settle(plain_failure(settlement))
-            elif not (self._is_lost and settlement is ABANDON):
+            elif rejection.code == "permission_denied" or not is_confirmation:
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
 
     async def _send(self, route: str, fields: Json, seconds: float) -> Any:
