@@ -800,6 +800,54 @@ class InterruptedStepTest(StepCase):
         asyncio.run(main())
         self.assertEqual(self.effects, ["ship"])
 
+    def test_a_compensation_that_has_waited_follows_the_interrupted_step(self):
+        async def undo(_, current):
+            await current.step.run("undo", lambda: self.effects.append("undo"))
+            return current.done(None)
+
+        async def handler(payload, context):
+            step = context.step
+            await step.run("charge", lambda: None)
+            try:
+                ship = step.run("ship", lambda: self.effects.append("ship"))
+                await asyncio.gather(step.wait_for("never"), ship)
+            except QuorumQError:
+                if payload == "sleep":
+                    await step.cleanup.sleep("first", "0s")
+                    await step.cleanup.run("undo", lambda: self.effects.append("undo"))
+                else:
+                    await step.cleanup.loop("first", 0, undo)
+                raise
+
+        async def main(handle):
+            async with AsyncClient(timeout_seconds=DEADLINE) as client:
+                await client.create_worker(queues=[self.queue], handler=handler).start()
+                return await asyncio.to_thread(self.failure_of, handle)
+
+        def store(handle, token, *items):
+            body = {"items": [{"taskId": handle.id, **token, **one} for one in items]}
+            results = self.client.request("POST", "/tasks/steps", body)["results"]
+            self.assertEqual([one for one in results if "code" in one], [])
+
+        for name, item in {
+            "first round": {"op": "checkpoint", "rounds": 0, "result": 0},
+            "later round": {"op": "checkpoint", "rounds": 2, "result": 0},
+            "sleep": {"op": "sleep", "durationSeconds": 0},
+        }.items():
+            with self.subTest(name):
+                self.effects.clear()
+                self.queue = new_queue()
+                handle = self.enqueue(name)
+                claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
+                token = {"leaseToken": claimed["leaseToken"]}
+                charge, wait = {"op": "save", "name": "charge"}, {"op": "wait", "name": "never"}
+                store(handle, token, {"op": "open"}, charge, wait)
+                handle.cancel()
+                store(handle, token, {"op": "confirm"}, {"name": "first", "cleanup": True, **item})
+                self.client.request("POST", f"/tasks/{handle.id}/abandon", token)
+                state = asyncio.run(main(handle)).state
+                self.assertEqual((state, self.effects), ("canceled", ["ship", "undo"]))
+
 
 class AsyncStepTest(StepCase):
     def run_with(self, handler, script, **definition):

@@ -184,8 +184,8 @@ class StepExecution:
         """The cleanup steps that have failed beside other branches, whose errors may be lost."""
         self.owes_cleanup = False
         """Whether a failed cleanup step stays unconfirmed, so that a retry of the task runs it."""
-        # What the handler has received last, if a cleanup step that it calls now is a compensation.
-        self._compensates: Literal["failure", "compensation"] | None = None
+        # Set if a cleanup step that is called now is a compensation; "turn" if it has the turn too.
+        self._compensates: Literal["failure", "turn"] | None = None
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -592,7 +592,7 @@ class StepExecution:
         is_unbegun = self.has_seen_ending or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
         if call.is_cleanup and self._compensates is not None:
-            call.is_compensation, call.has_turn = True, self._compensates == "compensation"
+            call.is_compensation, call.has_turn = True, self._compensates == "turn"
         self._calls[call] = None
         self._is_collecting = False
         self._learn(call)
@@ -871,7 +871,7 @@ class StepExecution:
                 self._skip_checkpoint(call, call.item)
                 continue
             call.is_busy, call.busy_since = True, time.monotonic()
-            call.has_turn = call.is_compensation
+            call.has_turn |= call.is_compensation and call.kind == "run"
             if self._is_refused(call) and self.was_refused:
                 _warn_of_refusal(self.link.task.queue)
             if call.item is not None or self._is_refused(call):
@@ -979,7 +979,7 @@ class StepExecution:
                 self.branch_failures[call.name] = step
             self._compensates = "failure" if step["state"] in ("failed", "canceled") else None
             if call.is_compensation:
-                self._compensates = "compensation"
+                self._compensates = "turn" if call.passes_turn else "failure"
             if step.get("provisional"):
                 self._unconfirmed.append(call.name)
             if step["state"] != "running":

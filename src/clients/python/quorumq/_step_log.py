@@ -73,7 +73,7 @@ class Call:
     is_compensation: bool = False
     """Whether it is a cleanup step that follows a failure."""
     has_turn: bool = False
-    """Whether it or a compensation before it has begun."""
+    """Whether it precedes due work: its function has begun, or it was passed the turn."""
     is_new: bool = False
     """Whether this execution has stored it."""
     error: BaseException | None = None
@@ -120,6 +120,14 @@ class Call:
     @property
     def has_outcome(self) -> bool:
         return not (self.is_busy or self.is_waiting or self.is_due)
+
+    @property
+    def passes_turn(self) -> bool:
+        """Whether the compensation that follows this one precedes due work.
+
+        Work may have begun during any other call, and a replay must repeat that work first.
+        """
+        return self.kind == "run"
 
     @property
     def order(self) -> float:

@@ -54,8 +54,9 @@ export class Call {
   isBusy = false;
   /** When that began, in real monotonic ms. */
   busySinceMs = 0;
-  /** Whether it is a cleanup step that follows a failure, and whether it or one before it has begun. */
+  /** Whether it is a cleanup step that follows a failure. */
   isCompensation = false;
+  /** Whether it precedes due work: its function has begun, or it was passed the turn. */
   hasTurn = false;
   /** Whether this execution has stored it. */
   isNew = false;
@@ -130,6 +131,14 @@ export class Call {
     if (this.isAwaited) return true;
     const takesSignal = spec.kind === "signal" && step?.state === "completed";
     return !takesSignal && StepPromise.hasLost(spec.promise as StepPromise);
+  }
+
+  /**
+   * Whether the compensation that follows this one precedes due work. Work may have begun during any other
+   * call, and a replay must repeat that work first.
+   */
+  get passesTurn(): boolean {
+    return this.spec.kind === "run";
   }
 
   /** Its place among the outcomes. A checkpoint between two rounds has none, and does not wait. */

@@ -161,8 +161,8 @@ export class StepExecution implements StepListener {
   private isParallel = false;
   /** Whether several branches have been active since a step was refused. */
   private endsInBranches = false;
-  /** What the handler has received last, if a cleanup step that it calls now is a compensation. */
-  private compensates: "failure" | "compensation" | null = null;
+  /** Set if a cleanup step that is called now is a compensation; `turn` if it has the turn too. */
+  private compensates: "failure" | "turn" | null = null;
   private hasCompensations = false;
   /** The last stored step that a later outcome has overtaken. */
   private overtaken: string | null = null;
@@ -201,7 +201,7 @@ export class StepExecution implements StepListener {
     else if (this.calls.size > 2) call.leadMs ||= 1;
     if (spec.isCleanup && this.compensates !== null) {
       call.isCompensation = this.hasCompensations = true;
-      call.hasTurn = this.compensates === "compensation";
+      call.hasTurn = this.compensates === "turn";
     }
     this.learn(call);
     this.isCollecting = false;
@@ -1015,7 +1015,7 @@ export class StepExecution implements StepListener {
 
   private start(call: Call): void {
     call.isBusy = true;
-    call.hasTurn = call.isCompensation;
+    call.hasTurn ||= call.isCompensation && call.spec.kind === "run";
     call.busySinceMs = realClock.monotonicMs();
     call.proceed(null);
   }
@@ -1030,7 +1030,8 @@ export class StepExecution implements StepListener {
     if (isCleanup && step.state === "failed" && (this.isUnwinding || this.endsInBranches))
       this.branchFailures.push(step);
     const isFailure = step.state === "failed" || step.state === "canceled";
-    this.compensates = call.isCompensation ? "compensation" : isFailure ? "failure" : null;
+    if (call.isCompensation) this.compensates = call.passesTurn ? "turn" : "failure";
+    else this.compensates = isFailure ? "failure" : null;
     if (step.provisional) this.unconfirmed.push(step.name);
     if (step.state !== "running") this.lastDelivered = step.name;
     this.receivedOrder = Math.max(this.receivedOrder, call.order);
