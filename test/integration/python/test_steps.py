@@ -1256,6 +1256,33 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_nothing_ships_between_the_rounds_of_a_compensation(self):
+        effects = []
+
+        async def handler(payload, context):
+            step, undoing = context.step, asyncio.Event()
+
+            async def buy():
+                await undoing.wait()
+                await step.run("ship", lambda: effects.append("ship"))
+
+            async def undo(number, current):
+                await current.step.run("undo", lambda: undoing.set() or effects.append(number))
+                return current.done(None) if number == 2 else number + 1
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", lambda: throw(FailTask("no"))))
+            except FailTask:
+                await step.cleanup.loop("items", 0, undo)
+                await step.cleanup.run("refund", lambda: effects.append("refund"))
+                raise
+
+        def script():
+            self.failure_of(self.enqueue())
+            self.assertEqual(effects, [0, 1, 2, "refund"])
+
+        self.run_with(handler, script)
+
     def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
         effects = []
 

@@ -814,14 +814,15 @@ class StepExecution:
         Work and compensation take turns in the order of their calls, because the other branches of
         a `gather` that has raised continue: a refund must not overtake a charge, nor may a shipment
         begin beside it. One function may need the other, so a long attempt stops counting, which
-        the poll for a cancel notices.
+        the poll for a cancel notices. A checkpoint keeps the turn of its loop, but never waits.
         """
         if not due or (self.log.is_pin_unreached and self.violation is None):
             return due
         since = time.monotonic() - _EXCLUSIVE_SECONDS
 
         def is_active(call: Call) -> bool:
-            if call.kind not in ("run", "child") or call.is_cleanup != call.is_compensation:
+            takes_turns = call.has_turn if call.kind == "loop" else call.kind in ("run", "child")
+            if not takes_turns or call.is_cleanup != call.is_compensation:
                 return False
             if call.is_busy:
                 return call.busy_since > since
@@ -831,7 +832,7 @@ class StepExecution:
 
         active = sorted(filter(is_active, self._calls), key=lambda c: (-c.is_busy, -c.has_turn))
         held = set(dropwhile(lambda call: call.is_cleanup == active[0].is_cleanup, active))
-        return [call for call in due if call not in held]
+        return [call for call in due if call.kind == "loop" or call not in held]
 
     def _needs_confirmation(self, call: Call) -> bool:
         """A retry of the task must not reopen a failure on which this step may be acting."""

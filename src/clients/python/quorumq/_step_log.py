@@ -127,7 +127,7 @@ class Call:
 
         Work may have begun during any other call, and a replay must repeat that work first.
         """
-        return self.kind == "run"
+        return self.kind == "run" or (self.kind == "loop" and self.has_turn and self.is_new)
 
     @property
     def order(self) -> float:

@@ -138,7 +138,8 @@ export class Call {
    * call, and a replay must repeat that work first.
    */
   get passesTurn(): boolean {
-    return this.spec.kind === "run";
+    const { kind } = this.spec;
+    return kind === "run" || (kind === "loop" && this.hasTurn && this.isNew);
   }
 
   /** Its place among the outcomes. A checkpoint between two rounds has none, and does not wait. */

@@ -895,22 +895,25 @@ export class StepExecution implements StepListener {
    * Returns the due calls that may begin now. Work and compensation take turns in the order of their calls,
    * because the other branches of a `Promise.all` that has rejected continue: a refund must not overtake a
    * charge, nor may a shipment begin beside it. One function may need the other, so a long attempt stops
-   * counting, which the poll for a cancel notices.
+   * counting, which the poll for a cancel notices. A checkpoint keeps the turn of its loop, but never waits.
    */
   private inTurn(due: Call[]): Call[] {
     if (!this.hasCompensations || this.isPinUnreached) return due;
     const sinceMs = realClock.monotonicMs() - constants.clientStepExclusiveMs;
     const active = [...this.calls].filter((call) => {
       const { kind, isCleanup } = call.spec;
-      if ((kind !== "run" && kind !== "child") || isCleanup !== call.isCompensation) return false;
+      const takesTurns = kind === "loop" ? call.hasTurn : kind === "run" || kind === "child";
+      if (!takesTurns || isCleanup !== call.isCompensation) return false;
       if (call.isBusy) return call.busySinceMs > sinceMs;
-      return call.isDue ? !this.isRefused(call) : isCleanup && this.isDeliverable(call);
+      if (!call.isDue) return isCleanup && this.isDeliverable(call);
+      // A checkpoint waits for the last calls of its round, which may wait for work.
+      return kind === "loop" ? this.mayBegin(call) : !this.isRefused(call);
     });
     const rankOf = (call: Call) => (call.isBusy ? 0 : call.hasTurn ? 1 : 2);
     active.sort((a, b) => rankOf(a) - rankOf(b));
     const next = active.findIndex((call) => call.isCompensation !== active[0]?.isCompensation);
     const held = new Set(next < 0 ? [] : active.slice(next));
-    return due.filter((call) => !held.has(call));
+    return due.filter((call) => call.spec.kind === "loop" || !held.has(call));
   }
 
   /** Whether a new step must wait for a stored one. Work in the place of a cleanup would continue what that has undone. */

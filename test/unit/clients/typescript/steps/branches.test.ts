@@ -229,6 +229,29 @@ describe("a compensation around branches", () => {
     assert.deepEqual(effects, ["charge", "refund"]);
   });
 
+  test("lets nothing ship between the rounds of its loop", async (t) => {
+    const effects: unknown[] = [];
+    const undoing = gate();
+    const { handle } = await startTask(t, async ({ step }) => {
+      const buy = undoing.opened.then(() => step.run("ship", () => effects.push("ship")));
+      try {
+        await Promise.all([buy, step.run("reserve", decline)]);
+      } catch (error) {
+        await step.cleanup.loop("items", 0, async (item, { step, done }) => {
+          await step.run("undo", () => {
+            undoing.open();
+            effects.push(item);
+          });
+          return item === 2 ? done(null) : item + 1;
+        });
+        await step.cleanup.run("refund", () => effects.push("refund"));
+        throw error;
+      }
+    });
+    await assert.rejects(handle.result());
+    assert.deepEqual(effects, [0, 1, 2, "refund"]);
+  });
+
   test("does not wait for ever for a step that needs it", async (t) => {
     const { clientStepExclusiveMs } = constants;
     Object.assign(constants, { clientStepExclusiveMs: 100 });
