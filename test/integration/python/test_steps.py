@@ -401,6 +401,43 @@ class StepTest(StepCase):
             handle.result(DEADLINE)
         self.assertEqual(asked, ["branch", "root"])
 
+    def test_a_cleanup_loop_compensates_after_another_thread_has_received_an_outcome(self):
+        effects = []
+        entered, charging, probed = threading.Event(), threading.Event(), threading.Event()
+
+        def charge():
+            charging.set()
+            probed.wait(DEADLINE)
+            effects.append("charge")
+
+        def handler(payload, context):
+            step = context.step
+
+            def buy():
+                entered.wait(DEADLINE)
+                step.run("quote", lambda: None)
+                step.run("charge", charge)
+
+            def undo(_, current):
+                entered.set()
+                charging.wait(DEADLINE)
+                refund = pool.submit(current.step.run, "refund", lambda: effects.append("refund"))
+                # Each takes a request, so a refund that is not held back runs meanwhile.
+                for name in "abc":
+                    current.step.sleep(name, "0s")
+                probed.set()
+                return current.done(refund.result())
+
+            with ThreadPoolExecutor(2) as pool:
+                pool.submit(buy)
+                with suppress(FailTask):
+                    step.run("reserve", lambda: throw(FailTask("no")))
+                step.cleanup.loop("items", 0, undo)
+
+        self.work(handler)
+        self.enqueue().result(DEADLINE)
+        self.assertEqual(effects, ["charge", "refund"])
+
     def test_mistakes_fail_the_task_even_if_they_are_caught(self):
         def forever(step):
             while True:
@@ -1280,6 +1317,50 @@ class AsyncStepTest(StepCase):
         def script():
             self.failure_of(self.enqueue())
             self.assertEqual(effects, [0, 1, 2, "refund"])
+
+        self.run_with(handler, script)
+
+    def test_a_cleanup_loop_compensates_after_another_branch_has_received_an_outcome(self):
+        effects = []
+
+        async def handler(payload, context):
+            step = context.step
+            entered, charging, probed = asyncio.Event(), asyncio.Event(), asyncio.Event()
+
+            async def charge():
+                charging.set()
+                await probed.wait()
+                effects.append("charge")
+
+            async def buy():
+                await step.run("quote", entered.wait)
+                await step.run("charge", charge)
+
+            async def probe(step):
+                # Each takes a request, so a refund that is not held back runs meanwhile.
+                for name in "abc":
+                    await step.sleep(name, "0s")
+                probed.set()
+
+            async def inner(_, current):
+                refund = current.step.run("refund", lambda: effects.append("refund"))
+                await asyncio.gather(refund, probe(current.step))
+                return current.done(None)
+
+            async def outer(_, current):
+                entered.set()
+                await charging.wait()
+                return current.done(await current.step.loop("inner", 0, inner))
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", lambda: throw(FailTask("no"))))
+            except FailTask:
+                await step.cleanup.loop("outer", 0, outer)
+                raise
+
+        def script():
+            self.failure_of(self.enqueue())
+            self.assertEqual(effects, ["charge", "refund"])
 
         self.run_with(handler, script)
 

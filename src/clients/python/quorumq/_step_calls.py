@@ -116,6 +116,8 @@ class StepCalls:
     is_cleanup: bool = False
     rounds: tuple[tuple[str, int], ...] = ()
     """The enclosing loops with their rounds, outermost first."""
+    is_compensation: bool = False
+    """Whether one of them is a compensation, whatever other branches have received since."""
 
     @property
     def cleanup(self) -> "StepCalls":
@@ -218,6 +220,7 @@ class StepCalls:
     async def loop(
         self, own: str, initial: Any, body: Callable[[Any, "StepCalls", int], Any]
     ) -> Any:
+        compensates = self.is_compensation or (self.is_cleanup and self.execution.follows_failure)
         async with self._arguments("loop"):
             name = self._call_of(own, "loop").name
 
@@ -234,6 +237,7 @@ class StepCalls:
                 item = Item("checkpoint", fields | {"done": is_done}, stored)
                 call = self._call_of(own, "loop", item)
             call.rounds, call.must_be_stored = rounds, must_be_stored
+            call.is_compensation = compensates
             async with self._storing_state():
                 return await self._perform(call)
 
@@ -247,7 +251,8 @@ class StepCalls:
                 step = {"name": name, "state": "running", "result": _encode(name, "state", initial)}
         while step["state"] == "running":
             number = step.get("rounds", 0)
-            inner = replace(self, rounds=(*self.rounds, (name, number)))
+            scope = (*self.rounds, (name, number))
+            inner = replace(self, rounds=scope, is_compensation=compensates)
             self.execution.state.output.part = f"round:{round_prefix(name, number)}"
             value = await self.awaited(body(_decode(None, step), inner, number), name)
             is_done = isinstance(value, LoopResult)
@@ -341,7 +346,7 @@ class StepCalls:
         if outer is not None and outer.state is self.execution.state and outer.is_running:
             inside = f"inside the step {outer.call.name!r}"
             raise ValueError(f"the step {name!r} is called {inside}; steps cannot be nested")
-        return Call(name, kind, self.is_cleanup, item)
+        return Call(name, kind, self.is_cleanup, item, is_compensation=self.is_compensation)
 
     def _check_round(self, name: str) -> None:
         if any(self.execution.rounds.get(loop) != number for loop, number in self.rounds):

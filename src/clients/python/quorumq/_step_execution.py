@@ -312,6 +312,11 @@ class StepExecution:
             self._loop_error = None
 
     @property
+    def follows_failure(self) -> bool:
+        """Whether a cleanup step that is called now is a compensation."""
+        return self._compensates is not None
+
+    @property
     def is_beside_calls(self) -> bool:
         """Whether a call that is made now follows an outcome, while another call may end."""
         return self.last_delivered is not None and bool(self._calls)
@@ -591,7 +596,7 @@ class StepExecution:
         # No execution begins a step after a refusal, or before it has confirmed the failures.
         is_unbegun = self.has_seen_ending or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
-        if call.is_cleanup and self._compensates is not None:
+        if call.is_cleanup and self.follows_failure:
             call.is_compensation, call.has_turn = True, self._compensates == "turn"
         self._calls[call] = None
         self._is_collecting = False

@@ -71,7 +71,7 @@ class Call:
     is_announced: bool = False
     """Whether this execution has stored it for an attempt that has not begun."""
     is_compensation: bool = False
-    """Whether it is a cleanup step that follows a failure."""
+    """Whether it is a cleanup step that follows a failure, or belongs to a loop that does."""
     has_turn: bool = False
     """Whether it precedes due work: its function has begun, or it was passed the turn."""
     is_new: bool = False

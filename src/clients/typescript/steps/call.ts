@@ -21,6 +21,8 @@ export interface CallSpec {
   readonly name: string;
   readonly kind: StepKind;
   readonly isCleanup: boolean;
+  /** Whether it belongs to a cleanup loop that follows a failure. */
+  readonly isCompensation: boolean;
   /** What the handler has received; null if the SDK itself awaits the call. */
   readonly promise: StepPromise | null;
   /**
@@ -54,7 +56,7 @@ export class Call {
   isBusy = false;
   /** When that began, in real monotonic ms. */
   busySinceMs = 0;
-  /** Whether it is a cleanup step that follows a failure. */
+  /** Whether it is a cleanup step that follows a failure, or belongs to a loop that does. */
   isCompensation = false;
   /** Whether it precedes due work: its function has begun, or it was passed the turn. */
   hasTurn = false;

@@ -199,7 +199,7 @@ export class StepExecution implements StepListener {
     // A limiter or a cache can delay either call in a replay, which must not change their order.
     if (this.calls.size === 2) for (const open of this.calls) open.leadMs ||= 1;
     else if (this.calls.size > 2) call.leadMs ||= 1;
-    if (spec.isCleanup && this.compensates !== null) {
+    if (spec.isCompensation || (spec.isCleanup && this.followsFailure)) {
       call.isCompensation = this.hasCompensations = true;
       call.hasTurn = this.compensates === "turn";
     }
@@ -247,6 +247,11 @@ export class StepExecution implements StepListener {
 
   private get isInDeliveryTurn(): boolean {
     return this.deliveryBurst === currentBurst();
+  }
+
+  /** Whether a cleanup step that is called now is a compensation. */
+  get followsFailure(): boolean {
+    return this.compensates !== null;
   }
 
   /** Whether a call that is made now follows other work, during which another call may end. */

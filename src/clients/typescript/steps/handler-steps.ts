@@ -56,9 +56,11 @@ interface Scope {
   readonly rounds: readonly (readonly [string, number])[];
   readonly prefix: string;
   readonly isCleanup: boolean;
+  /** Whether one of the loops is a compensation, whatever other branches have received since. */
+  readonly isCompensation: boolean;
 }
 
-const topScope: Scope = { rounds: [], prefix: "", isCleanup: false };
+const topScope: Scope = { rounds: [], prefix: "", isCleanup: false, isCompensation: false };
 
 /** What the implementation of a method gets. */
 interface StepCall {
@@ -68,7 +70,7 @@ interface StepCall {
   /** Calls `StepExecution.perform` for the step with this name in the scope. */
   perform(
     name: string,
-    spec: Omit<CallSpec, "name" | "isCleanup" | "promise">,
+    spec: Omit<CallSpec, "name" | "isCleanup" | "isCompensation" | "promise">,
   ): Promise<StoredStep>;
 }
 
@@ -187,10 +189,20 @@ export class HandlerSteps implements StepCalls {
       execution.strand(promise);
       return promise as Promise<unknown> as Promise<never>;
     }
-    const { prefix, isCleanup } = scope;
+    const { prefix, isCleanup, isCompensation } = scope;
     const perform: StepCall["perform"] = (own, { kind, begin, check, onStored, rounds }) => {
       const name = typeof own === "string" && own !== "" ? prefix + own : own;
-      return execution.perform({ name, kind, isCleanup, promise, begin, check, onStored, rounds });
+      return execution.perform({
+        name,
+        kind,
+        isCleanup,
+        isCompensation,
+        promise,
+        begin,
+        check,
+        onStored,
+        rounds,
+      });
     };
     const errorOf = (error: unknown) => {
       const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
@@ -465,7 +477,7 @@ function checkpointOf(name: string, rounds: number, value: unknown, isDone: bool
 }
 
 async function loop(
-  { execution, scope, promise, perform }: StepCall,
+  { execution, scope, promise }: StepCall,
   source: ExecutionSource,
   own: string,
   initial: unknown,
@@ -475,6 +487,7 @@ async function loop(
   if (!isStepName(own)) throw invalidArgument(`${JSON.stringify(own)} is not a valid name`);
   const name = scope.prefix + own;
   const { isCleanup } = scope;
+  const isCompensation = scope.isCompensation || (isCleanup && execution.followsFailure);
   /** Stores the state after some rounds, unless that has been done. The handler awaits only the end. */
   const checkpoint = async (
     rounds: number,
@@ -483,15 +496,16 @@ async function loop(
     mustBeStored = false,
   ) => {
     const request = checkpointOf(name, rounds, value, isDone);
-    const spec = {
+    return execution.perform({
+      name,
       kind: "loop",
+      isCleanup,
+      isCompensation,
+      promise: isDone ? promise : null,
       rounds,
       mustBeStored,
       begin: () => afterOutput(execution, request),
-    } as const;
-    return isDone
-      ? perform(own, spec)
-      : execution.perform({ ...spec, name, isCleanup, promise: null });
+    });
   };
   const fail = (error: unknown) =>
     error instanceof FailTask && isUnstorableError(error.message)
@@ -516,6 +530,7 @@ async function loop(
       rounds: [...scope.rounds, [name, round]],
       prefix,
       isCleanup,
+      isCompensation,
     });
     execution.outputPart = `round:${prefix}`;
     let next: unknown;

@@ -252,6 +252,37 @@ describe("a compensation around branches", () => {
     assert.deepEqual(effects, [0, 1, 2, "refund"]);
   });
 
+  test("follows a charge that another branch has reached during its loop", async (t) => {
+    const effects: string[] = [];
+    const [entered, charging, probed] = [gate(), gate(), gate()];
+    const { handle } = await startTask(t, async ({ step }) => {
+      const buy = async () => {
+        await step.run("quote", () => entered.opened);
+        await step.run("charge", async () => {
+          charging.open();
+          await probed.opened;
+          effects.push("charge");
+        });
+      };
+      await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+        step.cleanup.loop("outer", 0, async (_, { step, done }) => {
+          entered.open();
+          await charging.opened;
+          await step.loop("inner", 0, async (_, { step, done }) => {
+            const refund = step.run("refund", () => effects.push("refund"));
+            // Each takes a request, so a refund that is not held back runs meanwhile.
+            for (const name of ["a", "b", "c"]) await step.sleep(name, "0s");
+            probed.open();
+            return done(await refund);
+          });
+          return done(null);
+        }),
+      );
+    });
+    await handle.result();
+    assert.deepEqual(effects, ["charge", "refund"]);
+  });
+
   test("does not wait for ever for a step that needs it", async (t) => {
     const { clientStepExclusiveMs } = constants;
     Object.assign(constants, { clientStepExclusiveMs: 100 });
