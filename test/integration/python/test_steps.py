@@ -1293,6 +1293,40 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_replayed_cleanup_loop_follows_the_work_that_began_in_an_earlier_round(self):
+        effects = []
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def buy():
+                await step.run("charge", lambda: None)
+                await step.run("ship", lambda: effects.append("ship"))
+
+            async def undo(_, current):
+                return current.done(await current.step.run("undo", lambda: effects.append("undo")))
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", lambda: None))
+            except Exception:
+                await step.cleanup.loop("items", 0, undo)
+
+        handle = self.enqueue()
+        claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
+        token = {"leaseToken": claimed["leaseToken"]}
+        items = [
+            {"op": "open"},
+            {"op": "fail", "name": "reserve", "error": "no", "attempt": 1, "maxAttempts": 1},
+            {"op": "confirm", "names": ["reserve"]},
+            {"op": "save", "name": "charge"},
+            {"op": "checkpoint", "name": "items", "cleanup": True, "rounds": 1, "result": 1},
+        ]
+        body = {"items": [{"taskId": handle.id, **token, **one} for one in items]}
+        self.client.request("POST", "/tasks/steps", body)
+        self.client.request("POST", f"/tasks/{handle.id}/abandon", token)
+        self.run_with(handler, lambda: handle.result(DEADLINE))
+        self.assertEqual(effects, ["ship", "undo"])
+
     def test_nothing_ships_between_the_rounds_of_a_compensation(self):
         effects = []
 

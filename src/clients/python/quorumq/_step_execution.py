@@ -736,7 +736,7 @@ class StepExecution:
         )
         staying = (call for call in self._calls if not call.name.startswith(dropped))
         outcomes = (call for call in staying if call.has_outcome and self._is_wanted(call))
-        first = min(outcomes, key=lambda call: call.order, default=None)
+        first = min(outcomes, key=lambda call: (self.log.is_last(call), call.order), default=None)
         if self._phase == "ended":
             first = None
         due = self._in_turn([call for call in self._calls if call.is_due and self._may_begin(call)])

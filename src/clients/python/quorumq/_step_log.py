@@ -264,6 +264,16 @@ class StepLog:
         work = (one for one in self.steps.values() if one["state"] in ("retrying", "running"))
         return any(o["name"] not in self.used and o.get("sequence", 0) > call.order for o in work)
 
+    def is_last(self, call: Call) -> bool:
+        """Whether a call is the replayed checkpoint of a compensation whose round has no step yet.
+
+        The other outcomes precede it, because they may have led to work during a dropped round.
+        """
+        if not call.is_compensation or call.is_new or (call.step or {}).get("state") != "running":
+            return False
+        prefix = round_prefix(call.name, call.rounds or 0)
+        return not any(name.startswith(prefix) for name in self.steps)
+
     def first_uncalled(self) -> Json | None:
         """Returns the first step that an earlier execution has called, and this one has not."""
         while self._earlier and self._earlier[-1]["name"] in self.used:

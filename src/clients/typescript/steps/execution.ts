@@ -1121,10 +1121,14 @@ export class StepExecution implements StepListener {
       if (spec.rounds && (isBusy || (isDue && isLeft)))
         dropped.push(roundPrefix(spec.name, spec.rounds - 1));
     let first: Call | undefined;
+    let last: Call | undefined;
     for (const call of this.calls) {
       if ((first && call.order >= first.order) || !this.isDeliverable(call)) continue;
-      if (!dropped.some((prefix) => call.spec.name.startsWith(prefix))) first = call;
+      if (dropped.some((prefix) => call.spec.name.startsWith(prefix))) continue;
+      if (this.isLast(call)) last ??= call;
+      else first = call;
     }
+    first ??= last;
     // Another execution may have stored a step whose request this one is still sending.
     const { order = 0 } = first ?? {};
     const precedes = ({ isBusy, spec }: Call) => {
@@ -1132,6 +1136,15 @@ export class StepExecution implements StepListener {
       return step !== undefined && hasFinished(step) && (step.order ?? order) < order;
     };
     return this.some(precedes) ? undefined : first;
+  }
+
+  /**
+   * Whether a call is the replayed checkpoint of a compensation whose round has no step yet. The other
+   * outcomes precede it, because they may have led to work during a dropped round.
+   */
+  private isLast({ isCompensation, isNew, spec, step }: Call): boolean {
+    if (!isCompensation || isNew || step?.state !== "running") return false;
+    return !this.log.hasStepsIn(spec.name, spec.rounds ?? 0);
   }
 
   /** Consumes a wait's signal, or discards it if it is invalid. Another wait may have been first. */

@@ -57,6 +57,11 @@ export class StepLog {
     return this.some(({ cleanup }) => !cleanup);
   }
 
+  hasStepsIn(loop: string, round: number): boolean {
+    const prefix = roundPrefix(loop, round);
+    return this.some(({ name }) => name.startsWith(prefix));
+  }
+
   /** Whether a step that was stored under this lease has renewed the task's attempts. */
   get hasProgressed(): boolean {
     const isSaved = ({ kind, state }: StoredStep) => kind === "run" && state === "completed";

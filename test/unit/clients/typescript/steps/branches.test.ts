@@ -12,7 +12,7 @@ import {
 } from "../../../../../src/clients/typescript/index.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { createTestServer, runHandler } from "../../../../../src/testing/index.ts";
-import { gate, realWork, startTask } from "./harness.ts";
+import { gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
 
 const decline = () => Promise.reject(new FailTask("no"));
 const down = () => Promise.reject(new Error("down"));
@@ -281,6 +281,38 @@ describe("a compensation around branches", () => {
     });
     await handle.result();
     assert.deepEqual(effects, ["charge", "refund"]);
+  });
+
+  test("follows interrupted work that began in an earlier round of its loop", async (t) => {
+    const effects: string[] = [];
+    const [entered, shipping, undoing] = [gate(), gate(), gate()];
+    const handler = async ({ step }: HandlerContext) => {
+      const buy = async () => {
+        await step.run("charge", () => entered.opened);
+        await step.run("ship", async () => {
+          shipping.open();
+          await undoing.opened;
+          effects.push("ship");
+        });
+      };
+      await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+        step.cleanup.loop("items", 0, async (item, { step, done }) => {
+          if (item === 0) {
+            entered.open();
+            return shipping.opened.then(() => 1);
+          }
+          undoing.open();
+          return done(await step.run("undo", () => effects.push("undo")));
+        }),
+      );
+    };
+    const intercept: Setup["intercept"] = async (items, forward) =>
+      effects.length === 1 && items.some(({ op, name }) => op === "save" && name === "ship")
+        ? itemError(items, "precondition_failed")
+        : forward();
+    const { handle } = await startTask(t, handler, { intercept });
+    await handle.result();
+    assert.deepEqual(effects, ["ship", "ship", "undo"]);
   });
 
   test("does not wait for ever for a step that needs it", async (t) => {
