@@ -12,9 +12,10 @@
 import type { ByteReader, ByteWriter } from "../../common/base/bytes.ts";
 import type { Calendar } from "../../common/base/calendar.ts";
 import { structCodec } from "../../common/base/codec.ts";
+import type { QueueError } from "../../common/base/errors.ts";
 import type { QueueSettings } from "../../common/base/task/queue-settings.ts";
 import type { Attachments } from "./attachments.ts";
-import type { Footprint, JobAdmission } from "./footprint.ts";
+import type { Footprint, JobAdmission, StoreReader } from "./footprint.ts";
 import type { RetryGuard } from "./guard.ts";
 import type { TaskHolds } from "./holds.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
@@ -94,6 +95,16 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * Returns why the command may write more at the disk reserve and above a quota than other commands.
    */
   purpose?(command: C): Purpose;
+  /**
+   * Returns the error for a command with the purpose `store` or `cleanup` whose allowance is spent, or
+   * null if it replaces as much as it stores. Default: `error`.
+   */
+  withoutAllowance?(
+    state: State,
+    command: C,
+    store: StoreReader,
+    error: QueueError,
+  ): QueueError | null;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */
@@ -107,10 +118,12 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
 /**
  * - finish: it lets admitted tasks finish, and is sent by workers or by the node
  * - settle: the same, but it only settles or extends leases, and stores as little as any settle may
+ * - store: it stores data for a running task, which can wait for capacity
+ * - cleanup: the same, for a task's cleanup
  * - resume: a producer sends it to tasks that wait for it
  * - remove: it removes something
  */
-export type Purpose = "finish" | "settle" | "resume" | "remove" | null;
+export type Purpose = "finish" | "settle" | "store" | "cleanup" | "resume" | "remove" | null;
 
 /** A module's rows, which `apply` writes through `state.overlay`. */
 export type RowType = StoredRows & (ResidentRows | RowsOnDisk);

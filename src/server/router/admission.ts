@@ -229,8 +229,8 @@ export class Admission {
   ): Reservation | null {
     const { tenant = "" } = command as { tenant?: string };
     const rule = this.deps.registry.commandType(command.kind)?.admission;
-    const isMeasured = rule !== undefined && rule !== "always" && this.leaderOf(target) !== null;
-    const measured = isMeasured ? this.overdrafts.admit(tenant, command, bytes, isInternal) : null;
+    const shard = rule !== undefined && rule !== "always" ? this.leaderOf(target) : null;
+    const measured = shard && this.overdrafts.admit(tenant, command, shard, bytes, isInternal);
     try {
       return combined(measured, this.admitDeclared(target, command, bytes, isInternal));
     } catch (error) {

@@ -9,6 +9,9 @@
  * - Claims, settles, leader jobs and the commands with the purpose `finish` share one account.
  * - So do those with the purpose `settle`, until it is spent. They then continue with their own, which
  *   is bounded too, because they may write without ending a lease.
+ * - Above `tenants.storedBytes`, the purposes `store` and `cleanup` have one account each. Unfinished
+ *   tasks hold that data, so it must not stop the claims and cleanups that end them. At the other bounds
+ *   they count as `finish`: the disk reserve rejects their footprints.
  * - Every other kind of command has its own for each purpose.
  *
  * A command is rejected once both its account and the tenant's usage as a whole have grown by more than
@@ -45,13 +48,16 @@ export interface OverdraftDeps {
 }
 
 interface Account {
-  /** What its commands have added, less what they have removed. */
+  /** What its commands have added, less what they have removed; at least 0. */
   written: number;
   /** The most that one of them has added. */
   largest: number;
   /** What those in flight are expected to add. */
   inFlight: number;
 }
+
+const storesData = (purpose: Purpose) => purpose === "store" || purpose === "cleanup";
+const isForTasks = (purpose: Purpose) => purpose === "finish" || storesData(purpose);
 
 class Overdraft {
   /** The tenant's usage, and its tasks, when it reached the bound. */
@@ -65,7 +71,7 @@ class Overdraft {
   }
 
   account(kind: string, purpose: Purpose): Account {
-    const name = purpose === "finish" ? purpose : `${kind} ${purpose}`;
+    const name = isForTasks(purpose) ? `${purpose}` : `${kind} ${purpose}`;
     const account = this.accounts.get(name) ?? { written: 0, largest: 0, inFlight: 0 };
     this.accounts.set(name, account);
     return account;
@@ -75,6 +81,8 @@ class Overdraft {
 interface Bound {
   readonly unit: "bytes" | "tasks";
   readonly error: QueueError;
+  /** Whether the purposes `store` and `cleanup` have their own accounts. */
+  readonly separatesData?: boolean;
   /** By tenant. */
   readonly overdrafts: Map<string, Overdraft>;
   isReached(tenant: string): boolean;
@@ -115,10 +123,11 @@ export class Overdrafts {
       this.quotas.push({
         unit: "bytes",
         error: bytes.error,
+        separatesData: true,
         overdrafts: new Map(),
         isReached: (tenant) => usage.bytes(tenant) >= bytes.max,
         allowance: (purpose, count) =>
-          allowedBytes(purpose, count) + (purpose === "finish" ? bytes.max : 0),
+          allowedBytes(purpose, count) + (isForTasks(purpose) ? bytes.max : 0),
       });
     }
     if (tasks.max > 0) {
@@ -157,7 +166,13 @@ export class Overdrafts {
    * @param isInternal - true for the node's own commands, of which few are in flight
    * @throws QueueError insufficient_storage, no_leader, overloaded, rate_limited
    */
-  admit(tenant: string, command: Kinded, bytes: number, isInternal: boolean): Reservation | null {
+  admit(
+    tenant: string,
+    command: Kinded,
+    shard: Shard,
+    bytes: number,
+    isInternal: boolean,
+  ): Reservation | null {
     if (this.bounds.length === 0 || tenant === "") return null;
     const expected: (readonly [Account, number])[] = [];
     for (const bound of this.bounds) {
@@ -166,7 +181,8 @@ export class Overdrafts {
       const purpose = this.purposeOf(bound, tenant, overdraft, command);
       const account = overdraft.account(command.kind, purpose);
       const left = this.leftOf(bound, tenant, overdraft, account, purpose);
-      if (left < 0) throw bound.error;
+      const error = left < 0 ? this.errorOf(bound, purpose, shard, command) : null;
+      if (error) throw error;
       if (bound.unit === "tasks" || isInternal) continue;
       const more = Math.max(bytes, account.largest, constants.overdraftCommandBytes);
       if (account.inFlight > 0 && account.inFlight + more > left) throw tooManyInFlight;
@@ -194,8 +210,16 @@ export class Overdrafts {
     const type = this.deps.registry.commandType(command.kind);
     if (!type) return command.kind === "create" ? null : "finish";
     const purpose = type.admission === "leader" ? "finish" : (type.purpose?.(command) ?? null);
+    if (storesData(purpose) && !bound.separatesData) return "finish";
     const isShared = purpose === "settle" && !this.isFinishSpent(bound, tenant, overdraft);
     return isShared ? "finish" : purpose;
+  }
+
+  /** Returns the error for a command whose allowance is spent, or null if it needs none. */
+  private errorOf({ error }: Bound, purpose: Purpose, { state, store }: Shard, command: Kinded) {
+    const type = this.deps.registry.commandType(command.kind);
+    if (!storesData(purpose) || !type?.withoutAllowance) return error;
+    return type.withoutAllowance(state, command, store, error);
   }
 
   private isFinishSpent(bound: Bound, tenant: string, overdraft: Overdraft): boolean {
@@ -232,8 +256,15 @@ export class Overdrafts {
     { written }: Account,
     purpose: Purpose,
   ): number {
-    const grown = this.usageOf(bound, tenant) - overdraft.from;
-    return bound.allowance(purpose, overdraft.tasks) - Math.min(written, grown);
+    const allowance = bound.allowance(purpose, overdraft.tasks);
+    let grown = this.usageOf(bound, tenant) - overdraft.from;
+    if (purpose === "cleanup") {
+      // Canceled tasks keep their data, which must not hide what cleanups have freed. It is at most
+      // the allowance and one command.
+      const stored = overdraft.account("", "store");
+      grown -= Math.min(stored.written, allowance + stored.largest);
+    }
+    return allowance - Math.min(written, grown);
   }
 }
 
@@ -286,7 +317,8 @@ class Meter implements CommandMeter {
     if (readings.length === 0) return;
     for (const { unit, tenant, account, before } of readings.splice(0)) {
       const added = this.read(unit, tenant) - before;
-      account.written += added;
+      // Otherwise, removing what another account has added would earn allowance without bound.
+      account.written = Math.max(account.written + added, 0);
       account.largest = Math.max(account.largest, added);
     }
   }

@@ -43,7 +43,7 @@ const appendOutputCommand: CommandType<AppendOutputCommand, OutputAppendedResult
   }),
   number: 95,
   admission: () => footprintOfStartedWork,
-  purpose: () => "finish",
+  purpose: () => "store",
   prefetch: (state, command) => prefetchTask(state, command, null),
   apply(state, command) {
     const task = prefetchedTask(state, command);

@@ -18,12 +18,14 @@ import {
   type Footprint,
   footprintOfStartedWork,
   noFootprint,
+  type StoreReader,
 } from "../../../engine/queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
   doneCodec,
   doneResult,
+  type Purpose,
   type QueueModule,
 } from "../../../engine/queue/module.ts";
 import { fixedSize } from "../../../engine/queue/pools.ts";
@@ -46,7 +48,7 @@ import {
   prefetchBatchWaits,
   recheckBatchWaits,
 } from "./batch-waits.ts";
-import { changeCodec, type StepChange } from "./change.ts";
+import { changeCodec, changeFlags, type StepChange, stepsHaveChanged } from "./change.ts";
 import { isRepeat, stepChanges } from "./changes.ts";
 import {
   endingFlags,
@@ -129,6 +131,20 @@ function footprintOfChanges(changes: readonly StepChange[]): Footprint {
   return { ...footprintOfStartedWork, tasks: queues.length, queues: [...new Set(queues)] };
 }
 
+function purposeOfChanges({ changes }: ChangeStepsCommand): Purpose {
+  const growing = changes.filter(needsAdmission);
+  if (growing.length === 0) return "finish";
+  return growing.every(({ flags }) => flags & changeFlags.isCleanup) ? "cleanup" : "store";
+}
+
+/** Reads the steps of a change's task from the store. Returns null unless the caller holds its lease. */
+function heldSteps(state: State, store: StoreReader, tenant: string, change: StepChange) {
+  const task = state.ids.locate(change);
+  const block = store.block(task.blockKey);
+  if (!block || checkHolder(block, task, tenant, undefined)) return null;
+  return new TaskSteps(state, block, task.offset);
+}
+
 const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSteps", {
   tenant: field.latin1,
   changes: listOf(changeCodec),
@@ -138,7 +154,21 @@ const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSte
 const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   ...changesCodec,
   number: 70,
-  purpose: () => "finish",
+  purpose: purposeOfChanges,
+  withoutAllowance(state, { tenant, changes }, store, error) {
+    const change = changes[0] as StepChange;
+    const steps = changes.length === 1 ? heldSteps(state, store, tenant, change) : null;
+    if (!steps) return error;
+    const existing = steps.step(change.name);
+    // A loop frees its state only by running to its end.
+    const fits = change.op === "checkpoint" && change.value.length <= (existing?.valueBytes ?? -1);
+    if (fits || (existing && isRepeat(change, existing))) return null;
+    // A worker that waited would never reach the cleanup, so `ChangeSubmitter` skips the checkpoint.
+    // The end of a loop must be stored, because it may decide a race.
+    const isNeeded =
+      change.op !== "checkpoint" || change.flags & (changeFlags.isCleanup | changeFlags.isDone);
+    return steps.flags & endingFlags && !isNeeded ? stepsHaveChanged : error;
+  },
   admission(state, { tenant, changes }) {
     const growing = changes.filter(needsAdmission);
     if (growing.length === 0) return noFootprint;
@@ -148,10 +178,10 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
       refine(store) {
         // An earlier change could drop the step, and so make the repeat a new one.
         if (changes.length > 1) return footprintOfChanges(growing);
-        const change = state.ids.locate(growing[0] as StepChange);
-        const block = store.block(change.blockKey);
-        if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
-        const existing = new TaskSteps(state, block, change.offset).step(change.name);
+        const change = growing[0] as StepChange;
+        const steps = heldSteps(state, store, tenant, change);
+        if (!steps) return noFootprint;
+        const existing = steps.step(change.name);
         return existing && isRepeat(change, existing) ? noFootprint : footprintOfChanges(growing);
       },
     };

@@ -236,7 +236,10 @@ class ChangeSubmitter {
         countMax = 2 * result.count;
       } catch (error) {
         if (!(error instanceof QueueError)) throw error;
-        return this.submitAdmissible(all.slice(from), error);
+        if (error.code !== stepsHaveChanged.code)
+          return this.submitAdmissible(all.slice(from), error);
+        // An ending task has no allowance for its checkpoint. The round keeps its steps for a replay.
+        outcomes[(all[from++] as IndexedChange).index] = { step: null, isEnding: true };
       }
     }
   }

@@ -6,7 +6,7 @@ import { KiB, MiB } from "../../../../../src/common/base/constants/index.ts";
 import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import { findFullQuotas } from "../../../../../src/server/features/usage/health.ts";
 import { specIdentity } from "../../../../spec/product/http-api.ts";
-import { assertHas, type Body, StepNode, setConstants, times } from "../steps/harness.ts";
+import { assertHas, type Body, itemOf, StepNode, setConstants, times } from "../steps/harness.ts";
 
 const text = (bytes: number) => "x".repeat(bytes);
 
@@ -356,4 +356,132 @@ test("a check reports what transactions need of the quotas, and has no effect", 
   const codes = (check["results"] as Body[]).map((result) => result["code"]);
   assert.deepEqual(codes, [undefined, "invalid_argument"]);
   assert.equal(await used(node), 0);
+});
+
+const loopState = text(9 * KiB);
+
+async function checkpoint(node: StepNode, lease: Body, rounds: number, fields: object = {}) {
+  const item = { op: "checkpoint", name: "loop", rounds, result: loopState, ...fields };
+  const response = await node.send("POST /tasks/steps", "", { items: [itemOf(lease, item)] });
+  return response.results?.[0] ?? response;
+}
+
+/** Returns seven leases, whose loops have stored as much as the bound lets them. */
+async function spendOnLoops(t: TestContext, bound: "quota" | "reserve" = "quota") {
+  setConstants(t, { overdraftBytes: 8 * KiB, overdraftTaskBytes: 0 });
+  const node = await StepNode.start(1, bound === "quota" ? { storedBytes: 10 * KiB } : {});
+  const leases: Body[] = [];
+  for (let i = 0; i < 7; i++) leases.push(await node.open());
+  if (bound === "reserve") reachReserve(node);
+  const codes: unknown[] = [];
+  for (const lease of leases) {
+    await node.op(lease, "save", "charge");
+    codes.push((await checkpoint(node, lease, 1)).code);
+  }
+  assert.equal(codes.at(-1), bound === "quota" ? "rate_limited" : "insufficient_storage");
+  return { node, leases };
+}
+
+/** Cancels the tasks, and returns the leases of their cleanups. */
+async function beginCleanups(node: StepNode, leases: readonly Body[]): Promise<Body[]> {
+  const cleanups: Body[] = [];
+  for (const { id, leaseToken } of leases) {
+    await node.must("POST /tasks/:id/cancel", id);
+    await node.must("POST /tasks/:id/abandon", id, { leaseToken });
+    const lease = await node.claim();
+    assertHas(await node.bare(lease, "open"), { code: undefined });
+    cleanups.push(lease);
+  }
+  return cleanups;
+}
+
+async function refund(node: StepNode, lease: Body): Promise<void> {
+  assertHas(await node.op(lease, "save", "refund", { cleanup: true }), { code: undefined });
+  await node.bare(lease, "finish", { outcome: "cleaned_up" });
+  assertHas(await node.task(lease.id), { state: "canceled" });
+}
+
+for (const bound of ["quota", "reserve"] as const) {
+  test(`large steps at the ${bound} do not stop claims or cleanups`, async (t) => {
+    const { node, leases } = await spendOnLoops(t, bound);
+    for (const lease of await beginCleanups(node, leases)) await refund(node, lease);
+    await node.check();
+  });
+}
+
+test("a checkpoint that lacks capacity does not keep a canceled task from its cleanup", async (t) => {
+  const { node, leases } = await spendOnLoops(t);
+  const lease = present(leases.at(-1), "a lease");
+  await node.op(lease, "save", "loop/0/a");
+  await node.must("POST /tasks/:id/cancel", lease.id);
+  assertOverQuota(await node.op(lease, "save", "late", { result: loopState }));
+  await node.must("POST /tasks/:id/abandon", lease.id, { leaseToken: lease.leaseToken });
+  const cleanup = await node.claim();
+  await node.bare(cleanup, "open");
+  // The replay reaches the checkpoint again. It is skipped, and the round keeps its steps.
+  assertHas(await checkpoint(node, cleanup, 1), { code: undefined });
+  assert.equal(await node.states(lease.id), "charge:completed loop/0/a:completed");
+  assertOverQuota(await checkpoint(node, cleanup, 1, { done: true }));
+  await refund(node, cleanup);
+  await node.check();
+});
+
+/** Runs the loops side by side until all have ended. Each repeats the round that was rejected. */
+async function finishLoops(node: StepNode, leases: readonly Body[], fields: object = {}) {
+  const rounds = new Map(leases.map((lease) => [lease, 2]));
+  while (rounds.size > 0) {
+    const before = JSON.stringify([...rounds.values()]);
+    for (const [lease, round] of rounds) {
+      const end = round === 4 && { result: 0, done: true };
+      const response = await checkpoint(node, lease, round, { ...fields, ...end });
+      if (response.code) assertOverQuota(response);
+      else if (end) rounds.delete(lease);
+      else rounds.set(lease, round + 1);
+    }
+    assert.notEqual(JSON.stringify([...rounds.values()]), before, "no loop can continue");
+  }
+}
+
+test("loops whose states exceed the allowance together finish in turn", async (t) => {
+  const { node, leases } = await spendOnLoops(t);
+  await finishLoops(node, leases);
+  for (const lease of leases) await node.finish(lease);
+});
+
+test("so do the loops of cleanups, after other steps have spent their allowance", async (t) => {
+  const { node, leases } = await spendOnLoops(t);
+  const cleanups = await beginCleanups(node, leases);
+  await finishLoops(node, cleanups, { name: "undo", cleanup: true });
+  for (const lease of cleanups) await refund(node, lease);
+});
+
+test("loops that grow and shrink earn no allowance, and every kind of step is bounded", async (t) => {
+  const { node, leases } = await spendOnLoops(t);
+  const [lease, ...others] = leases as [Body, ...Body[]];
+  await finishLoops(node, others.slice(1));
+  for (let round = 2; round < 60; round += 2) {
+    assertHas(await checkpoint(node, lease, round, { result: 0 }), { code: undefined });
+    assertHas(await checkpoint(node, lease, round + 1), { code: undefined });
+  }
+  for (const [kind, fields] of [
+    { result: loopState },
+    { result: loopState, cleanup: true },
+    { result: text(250) },
+  ].entries()) {
+    for (let i = 0; i < 100; i++) await node.op(lease, "save", `${kind}-${i}`, fields);
+    assertOverQuota(await node.op(lease, "save", "last", fields));
+  }
+  assertOverQuota(await checkpoint(node, lease, 60, { result: `${loopState}x` }));
+  assert.ok((await used(node)) < 110 * KiB, `${await used(node)}`);
+});
+
+test("output above the quota is bounded, and does not stop claims", async (t) => {
+  setConstants(t, { overdraftBytes: KiB, overdraftTaskBytes: 0 });
+  const node = await StepNode.start(1, { storedBytes: 10 * KiB });
+  const { id, leaseToken } = await node.lease();
+  const next = await node.create({ payload: text(10 * KiB) });
+  const append = () => node.send("POST /tasks/:id/output", id, { leaseToken, text: text(4 * KiB) });
+  for (let i = 0; i < 4; i++) await append();
+  assertOverQuota(await append());
+  assertHas(await node.claim(), { id: next.id });
 });
