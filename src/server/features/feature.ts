@@ -73,7 +73,7 @@ export interface Feature<Service = unknown> {
   /** Finds problems in the feature's state that need an operator. Called every few seconds. */
   checkHealth?(context: FeatureContext): ReturnType<HealthCheck>;
 
-  /** Finds problems that already break a guarantee. They are reported at once, so it must be cheap. */
+  /** Finds problems that break a guarantee or can stop work. They are reported at once, so it must be cheap. */
   findViolations?(context: FeatureContext): readonly HealthWarning[];
 
   /** Called before a client's change of a queue's settings is submitted. */

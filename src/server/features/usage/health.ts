@@ -15,7 +15,7 @@ export function findFullQuotas({ router }: Pick<FeatureContext, "router">): Heal
     .filter(({ used }) => used >= nearlyFull * max)
     .map(({ tenant, used }) => {
       const remedy =
-        "delete finished tasks, values or events, shorten their retention, or raise it";
+        "raise it, delete values, events or finished tasks, or cancel tasks and purge them after their cleanup";
       const text = `tenant ${tenant} stores ${size(used)} of its quota of ${size(max)} (tenants.storedBytes): ${remedy}`;
       // No queue has such a name, so a token that is limited to some queues does not see it.
       return { kind: "full_quota", about: `${tenant}/(stored bytes)`, text };

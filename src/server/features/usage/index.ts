@@ -12,5 +12,5 @@ export const usageFeature: Feature<UsageService> = {
   createService: (context) => new UsageService(context),
   routes: usageRoutes,
   registerMetrics: registerUsageMetrics,
-  checkHealth: findFullQuotas,
+  findViolations: findFullQuotas,
 };

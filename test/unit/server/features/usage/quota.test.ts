@@ -5,6 +5,7 @@ import { present } from "../../../../../src/common/base/assert.ts";
 import { KiB, MiB } from "../../../../../src/common/base/constants/index.ts";
 import { transactionConstants } from "../../../../../src/server/features/transactions/constants.ts";
 import { findFullQuotas } from "../../../../../src/server/features/usage/health.ts";
+import { usageFeature } from "../../../../../src/server/features/usage/index.ts";
 import { specIdentity } from "../../../../spec/product/http-api.ts";
 import { assertHas, type Body, itemOf, StepNode, setConstants, times } from "../steps/harness.ts";
 
@@ -484,4 +485,11 @@ test("output above the quota is bounded, and does not stop claims", async (t) =>
   for (let i = 0; i < 4; i++) await append();
   assertOverQuota(await append());
   assertHas(await node.claim(), { id: next.id });
+});
+
+test("a full quota is reported at once, with a remedy for unfinished tasks", async (t) => {
+  const { node } = await spendOnLoops(t);
+  assert.equal(usageFeature.findViolations, findFullQuotas);
+  const [warning] = findFullQuotas(node.product.services);
+  assert.match(String(warning?.text), /cancel tasks/u);
 });
