@@ -1497,6 +1497,28 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_cancel_that_arrives_after_a_temporary_error_gets_its_compensation(self):
+        effects = []
+
+        async def handler(payload, context):
+            await context.step.run("charge", lambda: effects.append("charge"))
+            if "query" not in effects:
+                effects.append("query")
+                self.client.tasks.cancel(context.task.id)
+                raise ConnectionResetError
+            try:
+                await context.step.run("ship", lambda: effects.append("ship"))
+            except QuorumQError:
+                await context.step.cleanup.run("refund", lambda: effects.append("refund"))
+                raise
+
+        def script():
+            handle = self.enqueue(backoff_policy="fixed", backoff_seconds="10m")
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+
+        self.run_with(handler, script)
+        self.assertEqual(effects, ["charge", "query", "refund"])
+
     def test_a_failure_without_a_compensation_keeps_the_children(self):
         async def handler(payload, context):
             child = context.step.invoke(new_queue(), 1, name="child")

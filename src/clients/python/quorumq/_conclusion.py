@@ -9,7 +9,7 @@ from ._errors import FailTask, PostponeTask, TaskFailedError
 from ._records import Json, parse_task
 from ._settlement import Settlement, failure
 from ._step_calls import StepCalls
-from ._step_errors import Origin, origin_of, with_origin
+from ._step_errors import Origin, origin_of, own_error_in, with_origin
 from ._step_execution import YIELDED, StepExecution
 
 HandlerOutcome: TypeAlias = Settlement | BaseException | None
@@ -37,6 +37,8 @@ async def conclude(
     execution, log = calls.execution, calls.execution.log
     was_ending, had_seen_ending = log.ending is not None, execution.has_seen_ending
     was_refused = execution.was_refused
+    # The next attempt would have continued the work, so this one may not have reached its cleanup.
+    is_cut_short = not was_ending and _is_retried(execution, given)
     outcome = await _drain(calls, given)
     if log.ending is None and isinstance(outcome, BaseException):
         settlement = await _report(calls, outcome)
@@ -52,6 +54,11 @@ async def conclude(
         outcome = await _drain(calls, outcome)
     if isinstance(outcome, BaseException) and not _has_unwound(execution, outcome, had_seen_ending):
         return await _report(calls, outcome)
+    if isinstance(outcome, BaseException) and is_cut_short:
+        settlement = await _report(calls, outcome)
+        if settlement.route != "nack" or isinstance(outcome, PostponeTask):
+            return settlement
+        return replace(settlement, fields={**settlement.fields, "delaySeconds": 0})
     failed = _failed_cleanup(execution, outcome)
     if failed is not None and execution.owes_cleanup:
         # The hook waits for the step's retry after a cancel, or if that could complete the task.
@@ -78,17 +85,16 @@ async def conclude(
 
 
 def _broken_cleanup(execution: StepExecution, error: HandlerOutcome) -> str | None:
-    """Describes a handler's own error, which may have skipped the rest of its compensation."""
-    if not isinstance(error, Exception):
+    """Describes a handler's own error after a cancel, which may have skipped a compensation."""
+    if not isinstance(error, Exception) or (execution.log.ending or {})["state"] != "canceled":
         return None
-    if origin_of(error) is not None and error is not execution.violation:
+    own = error if error is execution.violation else own_error_in(error)
+    if own is None:
         return None
-    text = failure(error).fields["error"]
-    if text == (execution.log.ending or {}).get("error"):
-        return None
+    text = failure(own).fields["error"]
     return (
-        f"the cleanup may be incomplete, because the handler has raised: {text}. Retry the task to "
-        "finish it. If the error only replaces that of a step, raise it `from` that one"
+        f"the cleanup may be incomplete, because the handler has raised: {text}. A retry continues "
+        "it. To end as canceled, raise the step's error again, or another `from` it"
     )
 
 
@@ -116,10 +122,7 @@ async def _drain(calls: StepCalls, outcome: HandlerOutcome) -> HandlerOutcome:
     origin = origin_of(outcome) if isinstance(outcome, BaseException) else None
     cause = None if origin is None else origin.name
     execution = calls.execution
-    is_own = isinstance(outcome, Exception) and origin is None and execution.violation is None
-    is_retried = is_own and (
-        isinstance(outcome, PostponeTask) or not _is_last_failure(execution, outcome)
-    )
+    is_retried = _is_retried(execution, outcome)
     await calls.on_loop(
         lambda: execution.drain(has_raised=has_raised, cause=cause, is_retried=is_retried)
     )
@@ -151,7 +154,14 @@ async def _report(calls: StepCalls, error: BaseException) -> Settlement:
     return replace(failure(error, is_final=is_final), is_last=fields["outcome"] == "failed")
 
 
-def _is_last_failure(execution: StepExecution, error: HandlerOutcome) -> bool:
+def _is_retried(execution: StepExecution, error: HandlerOutcome) -> bool:
+    """Whether the handler starts again after this error, unless its task is ending."""
+    if not isinstance(error, Exception) or origin_of(error) or execution.violation:
+        return False
+    return isinstance(error, PostponeTask) or not _is_last_failure(execution, error)
+
+
+def _is_last_failure(execution: StepExecution, error: BaseException) -> bool:
     """Whether no attempt follows. If one is expected in vain, the task gets a cleanup."""
     task = execution.link.task
     attempts = 1 if execution.log.has_progressed else task.attempts
@@ -180,6 +190,8 @@ def _has_unwound(execution: StepExecution, error: BaseException, had_seen_ending
     """Whether the handler has reached its cleanup. Otherwise its replay has failed."""
     if origin_of(error) is not None:
         return True
+    if had_seen_ending and isinstance(error, PostponeTask):
+        return False
     return had_seen_ending or execution.log.is_replayed or isinstance(error, FailTask)
 
 

@@ -81,6 +81,13 @@ def origin_of(error: BaseException) -> Origin | None:
     return max(origins, key=lambda origin: origin.is_cleanup, default=None)
 
 
+def own_error_in(error: BaseException) -> BaseException | None:
+    """Returns the error, or a member of its group, that no step has caused."""
+    if not _is_group(type(error)) or own_origin(error) is not None:
+        return error if origin_of(error) is None else None
+    return next((own for own in map(own_error_in, _members_of(error)) if own is not None), None)
+
+
 def _is_group(kind: type) -> bool:
     return any(one.__name__ == "BaseExceptionGroup" for one in kind.__mro__)
 

@@ -377,7 +377,9 @@ class StepExecution:
             await self.branches.react()
         if not self._is_started:
             return
-        self.link.restart_time_limit()
+        # The wait does not count against the handler's time limit.
+        limit, wait = self.link.time_limit, _DRAIN_SECONDS + _WORK_DRAIN_SECONDS
+        self.link.restart_time_limit(limit + wait if limit and is_retried else None)
         deadline = time.monotonic() + _DRAIN_SECONDS
 
         def is_overdue() -> bool:
@@ -444,6 +446,7 @@ class StepExecution:
             return any(call.is_cleanup and not call.has_outcome for call in self._calls)
 
         self._phase = "probing"
+        self._limit_time()
         for call, attempt in self._attempts.items():
             if not call.is_cleanup:
                 attempt.signal.abort("canceled")

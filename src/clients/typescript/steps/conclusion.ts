@@ -7,6 +7,7 @@ import {
   isFinalFailure,
   markFinalFailure,
   PostponeTask,
+  RetryTask,
   TaskFailedError,
 } from "../errors.ts";
 import { realTimers } from "../system.ts";
@@ -32,6 +33,8 @@ export async function conclude(
   given: HandlerOutcome,
 ): Promise<HandlerOutcome> {
   try {
+    // The next attempt would have continued the work, so this one may not have reached its cleanup.
+    const isCutShort = given.hasThrown && isRetried(execution, given.value);
     let outcome = await drain(execution, given);
     if (execution.log.generation === null) return outcome;
     if (execution.log.ending === null && outcome.hasThrown) await report(execution, outcome.value);
@@ -49,6 +52,7 @@ export async function conclude(
     const lost = execution.branchFailures.at(0);
     let failure = origin?.isCleanup ? outcome : lost && failureOf(lost);
     if (!hasUnwound(execution, outcome, hasSeenEnding)) return await reported(execution, outcome);
+    if (isCutShort) return await reported(execution, withoutBackoff(outcome));
     if (failure && execution.owesCleanup) {
       // The hook waits for the retry of an owed step after a cancel, or if that could complete the task.
       const isOver = execution.wasRefused || origin?.isCleanup === false;
@@ -86,7 +90,6 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
   }
   const isDone = () => !execution.hasOpenCalls(outcome.hasThrown);
   if (!isDone()) {
-    execution.link.restartTimeLimit();
     await waitAtMost(execution, constants.clientStepDrainMs, isDone);
     if (outcome.hasThrown) {
       const isSafe = () => !execution.hasRunningWork || !isRetried(execution, outcome.value);
@@ -103,8 +106,11 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
   return violation === null ? outcome : { hasThrown: true, value: violation };
 }
 
+/** The wait does not count against the handler's time limit. */
 async function waitAtMost(execution: StepExecution, ms: number, isDone: () => boolean) {
   if (isDone()) return;
+  const { link } = execution;
+  if (link.timeLimitSeconds !== undefined) link.restartTimeLimit(link.timeLimitSeconds + ms / 1000);
   let isOverdue = false;
   const timer = realTimers.after(ms, () => {
     isOverdue = true;
@@ -138,6 +144,11 @@ async function report(execution: StepExecution, error: unknown): Promise<void> {
   let hasBranches = log.ending === null && execution.mayHaveBranches;
   if (hasBranches && (isStored || isLastFailure(execution, error)))
     hasBranches = await execution.probeBranches();
+  // The refund of the cleanup that follows must not overtake a charge that ignores its abort.
+  if (execution.phase === "probing" && (hasBranches || execution.hooks?.onFailure)) {
+    await waitAtMost(execution, constants.clientStepExclusiveMs, () => !execution.hasRunningWork);
+    await execution.until(() => !execution.hasOpenCalls(false));
+  }
   const hasRunningSteps = execution.hasOpenCalls(true) || undefined;
   const fields = fieldsOf({
     name,
@@ -165,18 +176,15 @@ function failureOf({ name, error = "" }: StoredStep): HandlerOutcome {
 }
 
 /**
- * Describes the error with which a handler has ended after a refusal, unless that is of a step, or the
- * reason for the cleanup. The handler may have skipped the rest of its compensation.
+ * Describes an error of the handler's own that follows a cancel. It may have skipped the rest of the
+ * compensation, which the state `canceled` would hide.
  */
 function brokenCleanup(execution: StepExecution, outcome: HandlerOutcome, ending: Ending) {
   const { hasThrown, value } = outcome;
-  if (!hasThrown || !execution.wasRefused) return null;
+  if (!hasThrown || !execution.wasRefused || ending.state !== "canceled") return null;
   if (originOf(value) !== null && value !== execution.violation) return null;
-  const text = describeThrown(value);
-  if (text === ending.error) return null;
-  const advice =
-    "Retry the task to finish it. If the error only replaces that of a step, give it that one as its cause";
-  return `the cleanup may be incomplete, because the handler has thrown: ${text}. ${advice}`;
+  const cause = `the cleanup may be incomplete, because the handler has thrown: ${describeThrown(value)}`;
+  return `${cause}. A retry continues it. To end as canceled, rethrow the step's error, or make it the cause`;
 }
 
 /** A new step that is refused can end the handler before the steps that it would undo. */
@@ -194,6 +202,12 @@ async function checkUnwinding(execution: StepExecution, broken: string | null) {
   // A retry then runs only the cleanup.
   await execution.confirm();
   return { hasThrown: true, value: new FailTask(reason) };
+}
+
+function withoutBackoff(outcome: HandlerOutcome): HandlerOutcome {
+  const { value: cause } = outcome;
+  if (cause instanceof PostponeTask) return outcome;
+  return { ...outcome, value: new RetryTask(describeThrown(cause), { delaySeconds: 0, cause }) };
 }
 
 async function reported(execution: StepExecution, outcome: HandlerOutcome) {
@@ -217,6 +231,7 @@ function isUndisturbed(execution: StepExecution, outcome: HandlerOutcome): boole
 function hasUnwound(execution: StepExecution, outcome: HandlerOutcome, hadSeenEnding: boolean) {
   const { hasThrown, value } = outcome;
   if (!hasThrown || originOf(value) !== null) return true;
+  if (hadSeenEnding && value instanceof PostponeTask) return false;
   return hadSeenEnding || execution.log.isReplayed || value instanceof FailTask;
 }
 

@@ -400,11 +400,10 @@ export class StepExecution implements StepListener {
    */
   async probeBranches(): Promise<boolean> {
     this.phase = "probing";
+    this.limitTime();
     for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
     const compensates = () => this.some((call) => call.spec.isCleanup && !call.hasOutcome);
-    // The rest of a `Promise.all` that has rejected counts, or a hook's refund could overtake its charge.
-    const isRunning = (call: Call) =>
-      call.isBusy && (call.isAwaited || call.spec.isCleanup || this.isWork(call));
+    const isRunning = (call: Call) => call.isBusy && (call.isAwaited || call.spec.isCleanup);
     const isOpen = (call: Call) => isRunning(call) || call.isAwaited || call.isDeliverable;
     await this.untilQuiet(isOpen, () => compensates() && !this.some(isRunning));
     // A request that is under way must precede the report.

@@ -8,10 +8,11 @@ import {
   defineTask,
   FailTask,
   type HandlerContext,
+  PostponeTask,
   type QuorumQError,
 } from "../../../../../src/clients/typescript/index.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
-import { startTask } from "./harness.ts";
+import { gate, startTask } from "./harness.ts";
 
 type Step = HandlerContext["step"];
 type Action = () => Promise<unknown>;
@@ -393,3 +394,42 @@ for (const [name, flaw] of Object.entries(flaws)) {
     });
   }
 }
+
+test("a cleanup that postpones its task continues later", async (t) => {
+  const effects: string[] = [];
+  const handler = ({ step }: HandlerContext) =>
+    step.sleep("z", "1h").finally(async () => {
+      if (effects.push("look") === 1) throw new PostponeTask("busy", { delaySeconds: 5 });
+      await step.cleanup.run("refund", () => effects.push("refund"));
+    });
+  const { handle, advance } = await startTask(t, handler);
+  await advance("1m");
+  await handle.cancel();
+  await advance("1m");
+  assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["look", "look", "refund"]]);
+});
+
+test("a cancel that arrives after a temporary error gets its compensation", async (t) => {
+  const effects: string[] = [];
+  const [failed, canceled] = [gate(), gate()];
+  const handler = async ({ step }: HandlerContext) => {
+    await step.run("charge", () => effects.push("charge"));
+    if (effects.push("query") === 2) {
+      failed.open();
+      await canceled.opened;
+      throw new Error("connection reset");
+    }
+    await step
+      .run("ship", () => effects.push("ship"))
+      .catch(async (error) => {
+        await step.cleanup.run("refund", () => effects.push("refund"));
+        throw error;
+      });
+  };
+  const { handle, advance } = await startTask(t, handler, { options: { backoffSeconds: 600 } });
+  await failed.opened;
+  await handle.cancel();
+  canceled.open();
+  await advance("1m");
+  assert.deepEqual([(await handle.get()).state, effects.at(-1)], ["canceled", "refund"]);
+});
