@@ -175,6 +175,11 @@ class TaskCheck {
     return state === "canceled" && steps?.length === 0 && this.attempts.every(isOfHook);
   }
 
+  /** Whether an error outside steps may have cut the cleanup short, which must show. */
+  private get isCleanupBroken(): boolean {
+    return this.end?.wasCanceled === true && this.end.outcome === "!Bug";
+  }
+
   private get children(): FinalTask[] {
     const prefix = `${this.task.job.path}>`;
     return this.history.tasks.filter(
@@ -236,7 +241,9 @@ class TaskCheck {
   /** Lets the reference's handler react, and starts its hook when that is due. */
   private async proceed(): Promise<void> {
     await nextIteration();
-    const { state } = this.task;
+    // A canceled task that fails by its handler's own error has run `onCancel`.
+    const isBroken = this.isCleanupBroken && this.task.error?.includes("cleanup may be incomplete");
+    const state = isBroken ? "canceled" : this.task.state;
     if (this.end === null || this.hook !== "unused" || state === "completed") return;
     this.hook = "running";
     void this.interpreter.hook(new ReferenceSteps(this.reference).cleanup, state).then(() => {
@@ -337,8 +344,7 @@ class TaskCheck {
     }
     const { outcome, wasCanceled } = this.end;
     const own = outcome.startsWith("!") ? "failed" : "completed";
-    // An error outside steps may have cut the cleanup short, which must show.
-    const isBroken = wasCanceled && outcome.startsWith("!Bug");
+    const isBroken = this.isCleanupBroken;
     const isAllowed =
       state === "canceled"
         ? this.reference.around.mayBeCanceled && !isBroken

@@ -20,6 +20,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(620409826));
   // A child of a `Promise.all` is retried after its sibling has compensated.
   await assertAgrees(await runSeed(381900571));
+  // A canceled handler throws an error of its own, and has a hook.
+  await assertAgrees(await runSeed(269357318));
 });
 
 const calm: Trial = {
