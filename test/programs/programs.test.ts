@@ -245,7 +245,7 @@ test("a loop compensates if its round has ended while the failed handler waited 
   await assertAgrees(await runTrial({ ...calm, programs }));
 });
 
-const slow: Node = { kind: "run", id: 2, ms: 8000 };
+const slow = { kind: "run", id: 2, ms: 8000 } as const;
 
 test("an error outside steps does not repeat a slow step", async () => {
   const bug: Node = { kind: "seq", nodes: [{ kind: "sleep", id: 3, ms: 50 }, { kind: "throw" }] };
@@ -259,6 +259,14 @@ test("a hook does not overtake the slow step of a `Promise.all` that has rejecte
   const { events } = await new DurableRun({ ...calm, programs }).run();
   const hook = events.find((event) => event.kind === "attempt" && event.name === "n4");
   ok(hook && hook.ms >= 8000, `began at ${hook?.ms}`);
+});
+
+test("a step that hangs holds up the hook only for a bounded time", async () => {
+  const body: Node = { kind: "all", id: 1, nodes: [{ ...slow, ms: 100_000 }, failing(3)] };
+  const programs = [{ body, hook: { kind: "run", id: 4 } as const }];
+  const { events } = await new DurableRun({ ...calm, programs }).run();
+  const hook = events.find((event) => event.kind === "attempt" && event.name === "n4");
+  ok(hook && hook.ms < 40_000, `began at ${hook?.ms}`);
 });
 
 test("a difference is reduced to the nodes that cause it", async () => {
