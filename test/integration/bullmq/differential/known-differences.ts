@@ -39,7 +39,8 @@ export function withoutOvertaking(jobs: readonly JobArguments[]): JobArguments[]
  * Returns whether a job may move to the front of a priority. Redis orders all jobs that have done so by
  * their ids, so only one may be there at a time.
  */
-export async function mayMoveToFront(subject: Subject, job: Job, priority: number) {
+export async function mayMoveToFront(subject: Subject, job: Job, given: number | string) {
+  const priority = Number(given);
   if (priority === 0) return true;
   const first = (await subject.queue.getPrioritized()).find((one) => one.priority === priority);
   if (first !== undefined && subject.movedToFront.has(first.id as string)) return false;
