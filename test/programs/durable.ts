@@ -107,7 +107,9 @@ export class DurableRun {
     Object.assign(realTimers, { after: loop.after.bind(loop) });
     const rejections: unknown[] = [];
     const onRejection = (reason: unknown) => rejections.push(reason);
-    process.on("unhandledRejection", onRejection);
+    const warnings: string[] = [];
+    const onWarning = ({ message }: Error) => warnings.push(message);
+    process.on("unhandledRejection", onRejection).on("warning", onWarning);
     try {
       await node.start();
       await loop.finish(operator.enqueue(trial.programs));
@@ -124,9 +126,9 @@ export class DurableRun {
       const { events, failedWorkers } = this;
       const slackMs =
         isCalm && this.isOutage ? (trial.attemptMsMax ?? shortAttemptMs) + pollMs : null;
-      return { events, tasks, failedWorkers, slackMs };
+      return { events, tasks, failedWorkers, slackMs, warnings };
     } finally {
-      process.off("unhandledRejection", onRejection);
+      process.off("unhandledRejection", onRejection).off("warning", onWarning);
     }
   }
 

@@ -52,6 +52,8 @@ export interface Features {
   /** The durations of sleeps and timeouts, and those of attempts and backoffs. */
   readonly waitsMs: readonly number[];
   readonly workMs: readonly number[];
+  /** The longest work outside steps. */
+  readonly ioMsMax: number;
 }
 
 interface Place {
@@ -139,7 +141,7 @@ export class ProgramGenerator {
   private io(body?: Call): Node {
     return {
       kind: "io",
-      ...this.sometimes(0.6, { ms: this.random.pick([1, 3, 20]) }),
+      ...this.sometimes(0.6, { ms: this.random.pick([1, 3, this.features.ioMsMax]) }),
       ...(body && { body }),
     };
   }
@@ -233,11 +235,11 @@ export function generateTrial(seed: number): Trial {
   const attemptMsMax = isSlow ? 8000 : shortAttemptMs;
   const generator = new ProgramGenerator(random, {
     concurrency: random.chance(0.8),
-    // Only an execution that its worker keeps can return a permit. A slow holder would keep a branch from
-    // calling its cleanup step in time.
-    limiter: parks && random.chance(0.25) && !isSlow,
+    // Only an execution that its worker keeps can return a permit.
+    limiter: parks && random.chance(0.25),
     waitsMs: [1, 50, 700, 4000, 15_000, 45_000, 80_000],
     workMs: [1, 5, 300, 1200, attemptMsMax],
+    ioMsMax: isSlow ? 2000 : 20,
   });
   const programs = Array.from({ length: random.between(1, 3) }, () => generator.program());
   const fault = (): Fault => {

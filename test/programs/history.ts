@@ -68,6 +68,8 @@ export interface History {
   readonly failedWorkers: readonly number[];
   /** How long after it is due an outcome may arrive. Null if faults can delay it. */
   readonly slackMs: number | null;
+  /** The warnings of the workers' processes. */
+  readonly warnings?: readonly string[];
 }
 
 export const canceled = "!canceled";

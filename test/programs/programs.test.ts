@@ -253,6 +253,12 @@ test("an error outside steps does not repeat a slow step", async () => {
   await assertAgrees(await runTrial({ ...calm, attemptMsMax: 8000, programs }));
 });
 
+test("an error outside steps does not repeat the slow loser of a race", async () => {
+  const race: Node = { kind: "race", id: 1, nodes: [slow, { kind: "run", id: 3 }] };
+  const programs = [{ body: { kind: "seq", nodes: [race, { kind: "throw" }] } as const }];
+  await assertAgrees(await runTrial({ ...calm, attemptMsMax: 8000, programs }));
+});
+
 test("a hook does not overtake the slow step of a `Promise.all` that has rejected", async () => {
   const body: Node = { kind: "all", id: 1, nodes: [slow, failing(3)] };
   const programs = [{ body, hook: { kind: "run", id: 4 } as const }];
@@ -267,6 +273,74 @@ test("a step that hangs holds up the hook only for a bounded time", async () => 
   const { events } = await new DurableRun({ ...calm, programs }).run();
   const hook = events.find((event) => event.kind === "attempt" && event.name === "n4");
   ok(hook && hook.ms < 40_000, `began at ${hook?.ms}`);
+});
+
+const saga = (between: Node): Node => ({
+  kind: "seq",
+  nodes: [
+    { kind: "run", id: 2 },
+    { kind: "try", body: between, finally: { kind: "run", id: 4, cleanup: true } },
+  ],
+});
+const shipsLate = saga({ kind: "io", ms: 5000, body: { kind: "run", id: 3 } });
+const failsSoon: Node = { kind: "io", ms: 50, body: { kind: "run", id: 5, fails: 3 } };
+const bothOf = (...nodes: Node[]): Node => ({ kind: "all", id: 1, nodes });
+const bug: Node = { kind: "throw" };
+const slowBranches: Record<string, Node> = {
+  "a step fails": bothOf(shipsLate, failsSoon),
+  "the handler throws another error": {
+    kind: "try",
+    body: bothOf(shipsLate, failsSoon),
+    catch: bug,
+  },
+  "the other branch is as slow": bothOf(
+    saga({ kind: "io", ms: 40_000, body: { kind: "run", id: 3 } }),
+    {
+      kind: "io",
+      ms: 35_000,
+      body: { kind: "run", id: 5, fails: 3 },
+    },
+  ),
+  "a loop fails": { kind: "loop", id: 6, times: 1, body: bothOf(shipsLate, failsSoon) },
+  "it is a loop": bothOf({ kind: "loop", id: 6, times: 1, body: shipsLate }, failsSoon),
+  "it waits for a limiter": bothOf(
+    saga({ kind: "limit", body: { kind: "run", id: 3 } }),
+    failsSoon,
+  ),
+};
+for (const [name, body] of Object.entries(slowBranches))
+  test(`a branch of \`Promise.all\` compensates after slow work outside steps: ${name}`, async () => {
+    const holder = (id: number): Node => ({ kind: "limit", body: { ...slow, id } });
+    const programs = [{ body: bothOf(holder(7), holder(8)) }, { body }];
+    await assertAgrees(await runTrial({ ...calm, attemptMsMax: 8000, programs }));
+  });
+
+const ignoring = (body: Node): Node => ({ kind: "try", body, catch: { kind: "seq", nodes: [] } });
+
+test("a slow branch is reported if the handler catches the rejection and returns", async () => {
+  const programs = [{ body: ignoring(bothOf(shipsLate, failsSoon)) }];
+  const keepsRunning = { body: { kind: "sleep", id: 6, ms: 10_000 } } as const;
+  const run = new DurableRun({ ...calm, programs: [...programs, keepsRunning] });
+  const { events, warnings } = await run.run();
+  ok(!events.some((event) => event.kind === "attempt" && event.name === "n3"));
+  ok(warnings?.some((text) => text.startsWith("step.run does not run")));
+});
+
+test("a wait that its round has dropped does not delay a later failure", async () => {
+  const round = ignoring(bothOf({ kind: "wait", id: 2, signal: "never" }, failing(3)));
+  const nodes: Node[] = [{ kind: "loop", id: 4, times: 1, body: round }, failing(5)];
+  const programs = [
+    { body: { kind: "seq", nodes } as const, hook: { kind: "run", id: 6 } as const },
+  ];
+  const { events } = await new DurableRun({ ...calm, programs }).run();
+  const hook = events.find((event) => event.kind === "attempt" && event.name === "n6");
+  ok(hook && hook.ms < 5000, `began at ${hook?.ms}`);
+});
+
+test("a branch that never ends holds up a failure only for a bounded time", async () => {
+  const programs = [{ body: bothOf(saga({ kind: "io", ms: 3_600_000 }), failsSoon) }];
+  const { tasks } = await new DurableRun({ ...calm, programs }).run();
+  equal(tasks[0]?.state, "failed");
 });
 
 test("a difference is reduced to the nodes that cause it", async () => {

@@ -76,7 +76,7 @@ class PythonRun {
   async run(): Promise<History> {
     const { operator, random } = this;
     const concurrency = this.options.style === "async";
-    const durations = { waitsMs: [1, 30, 200, 600], workMs: [1, 5, 40, 150] };
+    const durations = { waitsMs: [1, 30, 200, 600], workMs: [1, 5, 40, 150], ioMsMax: 20 };
     const programs = Array.from({ length: programsPerSeed }, (_, i) => {
       const limiter = random.chance(0.25);
       const generator = new ProgramGenerator(random, { concurrency, limiter, ...durations });

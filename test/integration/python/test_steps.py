@@ -1424,6 +1424,60 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 0)
+    def test_a_gathered_branch_compensates_after_slow_work_outside_steps(self):
+        effects = []
+
+        async def handler(payload, context):
+            step, charged = context.step, asyncio.Event()
+
+            async def order():
+                await step.run("charge", lambda: None)
+                charged.set()
+                try:
+                    await asyncio.sleep(10 * _step_execution._WORK_SECONDS)
+                    await step.run("ship", lambda: effects.append("ship"))
+                except QuorumQError:
+                    await step.cleanup.run("refund", lambda: effects.append("refund"))
+
+            async def reserve():
+                await charged.wait()
+                await step.run("reserve", decline)
+
+            def decline():
+                raise FailTask("no")
+
+            await asyncio.gather(order(), reserve())
+
+        def script():
+            self.assertEqual(
+                (self.failure_of(self.enqueue()).state, effects), ("failed", ["refund"])
+            )
+
+        self.run_with(handler, script)
+
+    def test_a_branch_that_calls_a_step_after_the_failure_is_reported(self):
+        finished, branches = threading.Event(), []
+
+        async def handler(payload, context):
+            async def order():
+                await asyncio.to_thread(finished.wait, DEADLINE)
+                await context.step.run("ship", lambda: None)
+
+            await context.step.run("charge", lambda: None)
+            branches.append(asyncio.create_task(order()))
+            raise FailTask("no")
+
+        def script():
+            with self.assertLogs("quorumq.worker", "ERROR") as logs:
+                handle = self.enqueue()
+                self.failure_of(handle)
+                finished.set()
+                text = f"step.run does not run for the task {handle.id}"
+                until(lambda: any(text in line for line in logs.output))
+
+        self.run_with(handler, script)
+
     @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 1.5)
     def test_the_wait_for_a_busy_branch_does_not_count_against_the_time_limit(self):
         effects, branches = [], []

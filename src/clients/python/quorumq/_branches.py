@@ -7,6 +7,7 @@ it does not recognize counts as work, which only makes a suspension tentative.
 import asyncio
 import contextvars
 import gc
+import inspect
 import threading
 from collections.abc import Collection, Iterable, Iterator
 from types import CoroutineType, MethodType
@@ -38,6 +39,10 @@ class Branches(Protocol):
     def are_racing(self) -> bool:
         """Whether a branch waits for the first of several others."""
 
+    @property
+    def are_gathered(self) -> bool:
+        """Whether a `gather` that has raised has left a branch running."""
+
     def note(self, call: Call) -> None:
         """Called when the handler waits for a step."""
 
@@ -57,6 +62,7 @@ class Branches(Protocol):
 class Threads:
     is_async = False
     are_racing = False
+    are_gathered = False
 
     def __init__(self, root: int) -> None:
         self.root = root
@@ -134,6 +140,16 @@ class Tasks:
     def are_racing(self) -> bool:
         waits = (one for one in self._tasks() if _place_of(one) == ("asyncio.tasks", "_wait"))
         return any(_locals_of(one).get("return_when") == asyncio.FIRST_COMPLETED for one in waits)
+
+    @property
+    def are_gathered(self) -> bool:
+        others = (one for one in self._tasks() if one is not self._root)
+        callbacks = (one for task in others for one, _ in getattr(task, "_callbacks", None) or ())
+        gathers = (
+            one for one in callbacks if getattr(one, "__qualname__", "").startswith("gather.")
+        )
+        outers = (inspect.getclosurevars(one).nonlocals.get("outer") for one in gathers)
+        return any(one is None or one.done() for one in outers)
 
     def _tasks(self) -> list["asyncio.Task[Any]"]:
         return [one for one in asyncio.all_tasks() if self._owns(_context_of(one))]

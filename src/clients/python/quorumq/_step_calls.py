@@ -324,12 +324,13 @@ class StepCalls:
     @asynccontextmanager
     async def _arguments(self, method: str) -> AsyncIterator[None]:
         """Invalid arguments fail the task, since every attempt would pass them again."""
-        if self.is_cleanup and self.execution.begins_no_cleanup:
+        if self.execution.begins_no_cleanup:
             task = self.execution.link.task
             logger.error(
-                "step.cleanup.%s does not run for the task %s in %s, because its handler has "
-                "already ended; move the work that precedes it into step.cleanup.run",
-                method,
+                "step.%s does not run for the task %s in %s, because its handler has already "
+                "ended; its branch compensates nothing further. Move the work that precedes it "
+                "into a step",
+                f"cleanup.{method}" if self.is_cleanup else method,
                 task.id,
                 task.queue,
             )

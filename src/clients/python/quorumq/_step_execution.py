@@ -215,6 +215,7 @@ class StepExecution:
         self._rejections = 0
         self._changed = asyncio.Event()
         self._wake_at = math.inf
+        self._drained_at = 0.0
         self._jobs: set[asyncio.Task[None]] = set()
         self._is_started = False
 
@@ -380,7 +381,8 @@ class StepExecution:
         # The wait does not count against the handler's time limit.
         limit, wait = self.link.time_limit, _DRAIN_SECONDS + _WORK_DRAIN_SECONDS
         self.link.restart_time_limit(limit + wait if limit and is_retried else None)
-        deadline = time.monotonic() + _DRAIN_SECONDS
+        self._drained_at = time.monotonic()
+        deadline = self._drained_at + _DRAIN_SECONDS
 
         def is_overdue() -> bool:
             self._wake_in(_INSPECTION_SECONDS)
@@ -395,6 +397,8 @@ class StepExecution:
                 return False
             if self._are_idle():
                 return not self._holds_for(self._compensation_seconds)
+            if self._waits_for_gathered():
+                return False
             self._limit_time(max(0, deadline - time.monotonic()))
             return is_overdue() and not self._holds_for(_DRAIN_SECONDS)
 
@@ -416,6 +420,8 @@ class StepExecution:
             await self.until(self._are_branches_quiet)
             await self.until(is_drained)
         self._phase = "ended"
+        # A result does not wait for a branch that works outside steps. Its next call is reported.
+        self.is_cleanup_over |= not has_raised and self.branches.are_gathered
         # A result must not stand for work that was undone.
         skipped = self.log.next_cleanup() if self.log.used and not has_raised else None
         if skipped is not None and not await self.has_branches():
@@ -496,8 +502,18 @@ class StepExecution:
             return False
         if self._has_late_steps() and self._waits_for_call_before(math.inf):
             return False
+        if self.is_probed and not self._are_idle() and self._waits_for_gathered():
+            return False
         quiet = self._compensation_seconds if self.is_probed else self.branches.quiet_seconds
         return not self._holds_for(quiet if self._are_idle() else _WORK_SECONDS)
+
+    def _waits_for_gathered(self) -> bool:
+        """What a failed `gather` has left may compensate, unlike the task of a connection pool."""
+        seconds = _EXCLUSIVE_SECONDS + max(0, self._drained_at - self._delivered_at)
+        if not (self.branches.are_gathered and self._holds_for(seconds)):
+            return False
+        self._limit_time(_INSPECTION_SECONDS)
+        return True
 
     def _has_open_calls(self) -> bool:
         if self._entering_loops > 0 or self._loop_error is not None:

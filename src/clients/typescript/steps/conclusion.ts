@@ -33,6 +33,7 @@ export async function conclude(
   given: HandlerOutcome,
 ): Promise<HandlerOutcome> {
   try {
+    if (given.hasThrown) execution.claimBranches(given.value);
     // The next attempt would have continued the work, so this one may not have reached its cleanup.
     const isCutShort = given.hasThrown && isRetried(execution, given.value);
     let outcome = await drain(execution, given);
@@ -73,6 +74,8 @@ export async function conclude(
     // The task was canceled at once, or the server has rejected the report.
     return { hasThrown: true, value: error };
   } finally {
+    // A result does not wait for a branch that works outside steps, but its next call is reported.
+    execution.isCleanupOver ||= !given.hasThrown && execution.hasWorkingBranch;
     execution.dispose();
   }
 }
@@ -92,8 +95,11 @@ async function drain(execution: StepExecution, outcome: HandlerOutcome): Promise
   if (!isDone()) {
     await waitAtMost(execution, constants.clientStepDrainMs, isDone);
     if (outcome.hasThrown) {
-      const isSafe = () => !execution.hasRunningWork || !isRetried(execution, outcome.value);
-      await waitAtMost(execution, constants.clientStepWorkDrainMs, isSafe);
+      const isSafe = () => isDone() || !isRetried(execution, outcome.value);
+      // The loser of a race often hangs, so it gets less time.
+      await waitAtMost(execution, constants.clientStepExclusiveMs, isSafe);
+      const isLost = () => isSafe() || !execution.hasRunningWork;
+      await waitAtMost(execution, constants.clientStepWorkDrainMs, isLost);
     }
     await execution.until(() => !execution.hasOpenCalls(false));
     // A step that has begun meanwhile gets its retries too.

@@ -24,6 +24,7 @@ import { emitWarning } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { realClock, realTimers } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
+import { Branches } from "./branches.ts";
 import { Call, type CallSpec, isStepName, type StepRequest, withdrawn } from "./call.ts";
 import {
   type CleanupHooks,
@@ -64,6 +65,13 @@ const isWaiting = (call: Call) => call.isWaiting;
 
 /** The errors after which it never will. */
 const rejectingCodes = new Set(["invalid_argument", "payload_too_large"]);
+
+/** Where a step is called. */
+export interface BranchScope {
+  /** The enclosing loops with their rounds, outermost first. */
+  readonly rounds: readonly (readonly [string, number])[];
+  readonly prefix: string;
+}
 
 /** The function of a step that is running. */
 export interface Work {
@@ -109,6 +117,8 @@ export class StepExecution implements StepListener {
   /** The rounds that are in progress, by the names of their loops. */
   private readonly rounds = new Map<string, number>();
   private readonly loops = new Map<string, StepPromise>();
+  /** By the prefix of the round in which they began. */
+  private readonly branches = new Map<string, Branches>();
   /** The loops that have been called, and have not yet had a turn to call a step. */
   private enteringLoops = 0;
   /** The failures that the handler has received, and that the server must confirm before any new step. */
@@ -302,7 +312,7 @@ export class StepExecution implements StepListener {
   }
 
   /** Returns whether a name belongs to a round of a loop that has ended. Such a step never runs. */
-  isDropped(scope: readonly (readonly [string, number])[]): boolean {
+  isDropped(scope: BranchScope["rounds"]): boolean {
     return scope.some(([loop, round]) => this.rounds.get(loop) !== round);
   }
 
@@ -379,6 +389,26 @@ export class StepExecution implements StepListener {
     return this.owesCalls || this.hasLateSteps;
   }
 
+  /** Counts the branches that an error leaves behind as those of the handler, until their round ends. */
+  claimBranches(error: unknown, { prefix = "", rounds = [] }: Partial<BranchScope> = {}): void {
+    if (this.isDisposed || this.isDropped(rounds)) return;
+    const branches = this.branches.get(prefix) ?? new Branches(this.changed);
+    this.branches.set(prefix, branches.claim(error));
+  }
+
+  private dropBranches(prefix: string): void {
+    for (const [own, branches] of this.branches)
+      if (own.startsWith(prefix)) branches.isDropped = this.branches.delete(own);
+  }
+
+  /** Whether one of them is not in the function of a step. */
+  get hasWorkingBranch(): boolean {
+    let count = 0;
+    for (const { pending } of this.branches.values()) count += pending;
+    for (const call of this.calls) if (call.isBusy) count--;
+    return count > 0;
+  }
+
   get owesCalls(): boolean {
     return this.enteringLoops > 0 || this.some((call) => this.isOwed(call));
   }
@@ -442,12 +472,20 @@ export class StepExecution implements StepListener {
     this.unconfirmed = this.unconfirmed.filter((other) => other !== name);
   }
 
-  /** Resolves when no call is open. A branch that is between two steps gets some time to call the next. */
+  /**
+   * Resolves when no call is open. A branch that is between two steps gets some time to call the next,
+   * and much more if it is known to exist. It may be waiting for the branch that has failed.
+   */
   private untilQuiet(isOpen: (call: Call) => boolean, isDecided = () => false): Promise<void> {
     const mayCompensate = () => this.isParallel && this.phase !== "finishing";
+    const beganMs = realClock.monotonicMs();
+    const branchMs = () =>
+      constants.clientStepExclusiveMs + Math.max(0, beganMs - this.deliveredRealMs);
+    const awaitsBranch = () => this.phase !== "finishing" && this.hasWorkingBranch;
     const mayCall = () =>
       this.enteringLoops > 0 ||
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
+      (awaitsBranch() && this.holdsFor(branchMs(), true)) ||
       this.holdsFor(mayCompensate() ? constants.clientStepLeadMs : constants.clientStepGraceMs);
     return this.until(() => isDecided() || !(this.some(isOpen) || mayCall()));
   }
@@ -859,6 +897,7 @@ export class StepExecution implements StepListener {
   private endRound(loop: string, rounds: number, isStored: boolean): void {
     const prefix = roundPrefix(loop, rounds - 1);
     this.forget((call) => call.spec.name.startsWith(prefix));
+    this.dropBranches(prefix);
     for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.exitLoop(name);
     this.rounds.set(loop, rounds);
     if (isStored) this.log.dropRound(loop, rounds - 1);
@@ -1352,6 +1391,7 @@ export class StepExecution implements StepListener {
   /** Ends an execution whose handler has ended, or that has been replaced by another. */
   dispose(): void {
     this.forget(() => true);
+    this.dropBranches("");
     this.isDisposed = true;
     this.phase = "closed";
     this.stopTimers();

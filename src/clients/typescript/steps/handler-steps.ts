@@ -25,9 +25,10 @@ import type {
   WaitForBatchOptions,
   WaitForOptions,
 } from "./api.ts";
+import { observeAll } from "./branches.ts";
 import { type CallSpec, isStepName, type StepRequest, withdrawn } from "./call.ts";
 import { skippedHandler } from "./conclusion.ts";
-import type { StepExecution } from "./execution.ts";
+import type { BranchScope, StepExecution } from "./execution.ts";
 import {
   type CleanupHooks,
   deferKey,
@@ -51,10 +52,7 @@ export interface ExecutionSource {
 }
 
 /** Where a `step` object is used. */
-interface Scope {
-  /** The enclosing loops with their rounds, outermost first. */
-  readonly rounds: readonly (readonly [string, number])[];
-  readonly prefix: string;
+interface Scope extends BranchScope {
   readonly isCleanup: boolean;
   /** Whether one of the loops is a compensation, whatever other branches have received since. */
   readonly isCompensation: boolean;
@@ -107,6 +105,7 @@ export class HandlerSteps implements StepCalls {
     this.#source = source;
     this.#scope = scope;
     observeRaces();
+    observeAll();
   }
 
   get cleanup(): StepCalls {
@@ -183,8 +182,8 @@ export class HandlerSteps implements StepCalls {
     const scope = this.#scope;
     const promise = new StepPromise(execution.changed);
     const isClosed = execution.phase === "closed" || execution.phase === "probing";
-    if (scope.isCleanup && execution.isCleanupOver && isClosed)
-      warnOfLateCleanup(execution.link, method);
+    if (execution.isCleanupOver && isClosed)
+      warnOfLateCall(execution.link, scope.isCleanup ? `cleanup.${method}` : method);
     if (execution.isDisposed || execution.isDropped(scope.rounds)) {
       execution.strand(promise);
       return promise as Promise<unknown> as Promise<never>;
@@ -206,9 +205,12 @@ export class HandlerSteps implements StepCalls {
     };
     const errorOf = (error: unknown) => {
       const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
-      return isInvalid && !ownErrors.has(error)
-        ? execution.fail(`step.${method}: ${error.message}`)
-        : error;
+      const thrown =
+        isInvalid && !ownErrors.has(error)
+          ? execution.fail(`step.${method}: ${error.message}`)
+          : error;
+      execution.claimBranches(thrown, scope);
+      return thrown;
     };
     let outcome: Promise<unknown>;
     try {
@@ -221,10 +223,11 @@ export class HandlerSteps implements StepCalls {
   }
 }
 
-/** Warns for every task, because each one needs a person to compensate it. */
-function warnOfLateCleanup({ taskId, queue }: StepLink, method: string): void {
-  const subject = `step.cleanup.${method} does not run for the task ${taskId} in ${queue}`;
-  const advice = "move the work that precedes it into step.cleanup.run";
+/** Warns for every task, because each one may need a person to compensate it. */
+function warnOfLateCall({ taskId, queue }: StepLink, method: string): void {
+  const subject = `step.${method} does not run for the task ${taskId} in ${queue}`;
+  const advice =
+    "its branch compensates nothing further. Move the work that precedes it into a step";
   emitWarning(`${subject}, because its handler has already ended; ${advice}`);
 }
 

@@ -255,12 +255,17 @@ const isFromStep = (reason: unknown) => originOf(reason) !== null || primitives.
 
 /** Returns the origin of an error, or else of its nearest cause that has one. */
 export function originOf(thrown: unknown): ErrorOrigin | null {
+  for (const error of causesOf(thrown)) if (origins.has(error)) return origins.get(error) ?? null;
+  return null;
+}
+
+/** Yields an error and its causes, the nearest first. */
+export function* causesOf(thrown: unknown): Generator<object> {
   const chain = new Set([thrown]);
   try {
     for (const error of chain) {
       if (typeof error !== "object" || error === null || chain.size > 100) continue;
-      const origin = origins.get(error);
-      if (origin) return origin;
+      yield error;
       const { cause, errors } = error as { cause?: unknown; errors?: unknown };
       for (const inner of [cause, ...(Array.isArray(errors) ? errors.slice(0, 10) : [])])
         chain.add(inner);
@@ -268,5 +273,4 @@ export function originOf(thrown: unknown): ErrorOrigin | null {
   } catch {
     // A getter has thrown, so the error is the handler's own.
   }
-  return null;
 }

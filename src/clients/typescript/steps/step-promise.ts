@@ -58,6 +58,7 @@ export class StepPromise extends Promise<unknown> {
   readonly #reject: (error: unknown) => void;
   readonly #onSubscribe: () => void;
   readonly #subscriptions: Subscription[] = [];
+  #source: Promise<unknown> | undefined;
   #awaits = 0;
   #precedesRace = false;
   /** The callback that receives the outcome; null while the promise is pending. */
@@ -149,6 +150,7 @@ export class StepPromise extends Promise<unknown> {
     source: Promise<unknown>,
     errorOf?: (error: unknown) => unknown,
   ): void {
+    promise.#source = source;
     source.then(
       (value) => {
         promise.#record("onFulfilled");
@@ -160,6 +162,11 @@ export class StepPromise extends Promise<unknown> {
         promise.#reject(errorOf ? errorOf(error) : error);
       },
     );
+  }
+
+  /** Returns a promise that settles with the given one, and whose subscribers do not count. */
+  static sourceOf(promise: StepPromise): Promise<unknown> | undefined {
+    return promise.#source;
   }
 
   /** Rejects a promise that follows a source which never settles. */

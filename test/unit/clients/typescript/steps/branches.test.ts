@@ -132,18 +132,21 @@ describe("a branch that works outside steps before its compensation", () => {
       assert.deepEqual([(await handle.get()).state, effects], [state, ["refund", "hook"]]);
     });
 
-    test(`is reported if the task is already ${state}`, async (t) => {
-      const { open, opened } = gate();
-      const handler = handlerOf([], () => opened);
-      const task = await startTask(t, handler);
-      await end(task);
-      const warned = once(process, "warning");
-      open();
-      assert.match(
-        String(await warned),
-        RegExp(`step.cleanup.run does not run .*${task.handle.id}`),
-      );
-    });
+    for (const method of ["cleanup.run", "run"])
+      test(`is reported if it calls ${method} when the task is already ${state}`, async (t) => {
+        const { clientStepExclusiveMs } = constants;
+        Object.assign(constants, { clientStepExclusiveMs: 100 });
+        t.after(() => Object.assign(constants, { clientStepExclusiveMs }));
+        const { open, opened } = gate();
+        const work = ({ step }: HandlerContext) =>
+          opened.then(() => method === "run" && step.run("ship", () => null));
+        const task = await startTask(t, (context) => handlerOf([], () => work(context))(context));
+        await end(task);
+        const warned = once(process, "warning");
+        open();
+        const text = RegExp(`step.${method} does not run .*${task.handle.id}`);
+        assert.match(String(await warned), text);
+      });
   }
 
   const endings: Record<string, (context: HandlerContext) => unknown> = {
