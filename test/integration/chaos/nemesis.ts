@@ -173,7 +173,7 @@ export class Nemesis {
   private async begin({ kind, node: id }: Fault): Promise<void> {
     const { cluster } = this;
     const node = cluster.node(id);
-    // A node that was added has no proxies.
+    // The connections to a node that was added pass no proxy.
     const others = cluster.nodes.slice(0, placedNodes).filter((other) => other !== node);
     if (kind === "kill") await node.kill();
     if (kind === "killAll") await this.killAll();

@@ -181,7 +181,8 @@ export class Cluster {
    * The proxy for each ordered pair of nodes. It carries the connections that the first node dials.
    */
   readonly proxies = new Map<string, FaultProxy>();
-  private readonly gateways: NodeGateway[] = [];
+  /** By the Raft port of their node. */
+  private readonly gateways = new Map<number, NodeGateway>();
   private readonly stopListeners: (() => void)[] = [];
 
   static async start(setup: ClusterSetup = {}): Promise<Cluster> {
@@ -265,7 +266,7 @@ export class Cluster {
 
   private async gateway(id: string, raftPort: number): Promise<string> {
     const gateway = await NodeGateway.open(raftPort, (dialer) => this.proxyBetween(dialer, id));
-    this.gateways.push(gateway);
+    this.gateways.set(raftPort, gateway);
     return gateway.address;
   }
 
@@ -289,7 +290,10 @@ export class Cluster {
       RAFT_ENABLED: "true",
       RAFT_SELF_ID: id,
       RAFT_BIND_ADDR: `127.0.0.1:${own.raftPort}`,
-      RAFT_PEERS: list(({ raftPort }) => `127.0.0.1:${raftPort}`),
+      // A leader records the addresses that it reaches, so the others would learn to avoid the proxies.
+      RAFT_PEERS: list(
+        ({ raftPort }) => this.gateways.get(raftPort)?.address ?? `127.0.0.1:${raftPort}`,
+      ),
       RAFT_PEER_HTTP_ADDRS: list(({ ports }) => `http://127.0.0.1:${ports.http}`),
       RAFT_PEER_GRPC_ADDRS: list(({ ports }) => `127.0.0.1:${ports.grpc}`),
       ...env,
@@ -362,7 +366,7 @@ export class Cluster {
   async stop(): Promise<void> {
     for (const listener of this.stopListeners) listener();
     await Promise.all(this.nodes.map((node) => node.kill()));
-    for (const gateway of this.gateways) await gateway.close();
+    for (const gateway of this.gateways.values()) await gateway.close();
     for (const proxy of this.proxies.values()) await proxy.close();
     rmSync(this.root, { recursive: true, force: true });
   }
