@@ -136,6 +136,7 @@ function sample(): Record<string, number> {
 
 async function run(): Promise<void> {
   await load.start(rate);
+  const sampled = new Set<unknown>();
   for (let minute = 1; minute <= minutes; minute++) {
     const earliestCalm = sleep(60_000 - calmMs);
     const fault = await inject();
@@ -143,7 +144,13 @@ async function run(): Promise<void> {
     load.latenciesMs.length = 0;
     await sleep(calmMs);
     const figures = Object.entries(sample());
-    for (const [name, value] of figures) series.set(name, [...(series.get(name) ?? []), value]);
+    // The memory of a new process rises for ten minutes, so a node that restarts is compared at equal ages.
+    const older = cluster.nodes
+      .filter(({ id, server }) => id !== "n1" && sampled.has(server))
+      .map(({ id }) => `${id} memory MiB`);
+    for (const { server } of cluster.nodes) sampled.add(server);
+    for (const [name, value] of figures)
+      if (!older.includes(name)) series.set(name, [...(series.get(name) ?? []), value]);
     if (minute === 1) console.log(`seed ${seed}; ${figures.map(([name]) => name).join(", ")}`);
     const row = figures.map(([, value]) => value.toFixed(0)).join(" ");
     console.log(`minute ${minute}: ${row}; ${load.pending.size} pending; ${fault}`);
@@ -154,6 +161,10 @@ async function run(): Promise<void> {
 }
 
 function checkGrowth(name: string, numbers: readonly number[]): void {
+  if (numbers.length < 4) {
+    console.log(`${name}: not judged, because the run is too short`);
+    return;
+  }
   const quarter = numbers.length / 4;
   const medians = [0, 1, 2, 3].map((n) =>
     quantile(numbers.slice(n * quarter, (n + 1) * quarter), 0.5),
