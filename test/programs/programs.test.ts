@@ -301,6 +301,10 @@ const slowBranches: Record<string, Node> = {
       body: { kind: "run", id: 5, fails: 3 },
     },
   ),
+  "another branch throws as late, outside steps": bothOf(
+    saga({ kind: "io", ms: 40_000, body: { kind: "run", id: 3 } }),
+    { kind: "seq", nodes: [{ kind: "io", ms: 35_000 }, bug] },
+  ),
   "a loop fails": { kind: "loop", id: 6, times: 1, body: bothOf(shipsLate, failsSoon) },
   "it is a loop": bothOf({ kind: "loop", id: 6, times: 1, body: shipsLate }, failsSoon),
   "it waits for a limiter": bothOf(

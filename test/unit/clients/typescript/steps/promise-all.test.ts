@@ -8,10 +8,11 @@ observeAll();
 const endless = () => new Promise<never>(() => undefined);
 
 test("the promises of libraries do not change the error", async () => {
-  let requests = 0;
+  let [requests, instances] = [0, 0];
   class Lazy extends Promise<null> {
     constructor() {
       super((resolve) => resolve(null));
+      instances++;
     }
     // biome-ignore lint/suspicious/noThenProperty: as in the clients of several APIs
     override then(): Promise<never> {
@@ -27,7 +28,7 @@ test("the promises of libraries do not change the error", async () => {
   const error = new Error("not found");
   const elements = [new Lazy(), imitation, undefined, 1, Promise.reject(error)];
   await assert.rejects(Promise.all(elements), (thrown) => thrown === error);
-  assert.equal(requests, 1);
+  assert.deepEqual([requests, instances], [1, 1]);
 });
 
 test("the branches are those that the array had at the call", async () => {
