@@ -71,18 +71,24 @@ export function withFailedCleanup(error: QueueError, steps: readonly StepEntry[]
   if (failed.length === 0) return error;
   return new QueueError(
     error.code,
-    `the cleanup has failed in ${listed(failed)}: unless a later step has replaced a failed one, ` +
-      "retry from it (fromStep, --from-step), which runs only the cleanup",
+    `the cleanup has failed in ${listed(failed)}: unless a later step has replaced a failed one or undone the work, ` +
+      "retry from it (fromStep, --from-step)",
   );
 }
 
-/** Refuses to repeat a failed cleanup step on which the task has acted: a `catch` looks like a `finally`. */
+/**
+ * Refuses to repeat a failed cleanup step on which the task has acted: a `catch` looks like a `finally`, and a
+ * shipment that must finish looks like a compensation.
+ */
 export function mayBeReplaced(failed: StepEntry, steps: readonly StepEntry[]): QueueError {
   const later = steps.filter((step) => step.sequence > failed.sequence && hasWorked(step));
   return new QueueError(
     "precondition_failed",
     `the task has gone on after the cleanup step ${quoted(failed)} failed${later.length > 0 ? `, with ${listed(later)}` : ""}: ` +
-      "if that was a fallback, a retry would compensate twice; if not, retry with repeat, which runs no completed step again",
+      "if that has undone its work, this retry could ship a refunded order, so start over instead " +
+      `(from the step ${quoted(steps[0] ?? failed)}, with force and repeat); ` +
+      "if it was a fallback, this retry would compensate twice; " +
+      `only if ${quoted(failed)} is still due, confirm with repeat, which runs no completed step again`,
     { field: "repeat" },
   );
 }
@@ -197,7 +203,7 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
     );
   if (owed)
     return refusal(
-      `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step has replaced it; force drops it`,
+      `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step has replaced it or undone the work; force drops it`,
     );
   if (isCleanup(first) && flags & endingFlags) return nothingToRepeat;
   if (!mayCompensate(steps, dropped)) return null;

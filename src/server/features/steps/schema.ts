@@ -158,7 +158,7 @@ export const retryTaskBody = strictObject({
   ),
   repeat: Optional(
     boolean(
-      "Whether steps may take effect a second time: those of a completed task, dropped ones that were not undone, those of a purged child, or a failed cleanup step that may have had a fallback; default: false",
+      "Whether steps may take effect a second time: those of a completed task, dropped ones that were not undone, those of a purged child, or a failed cleanup step although later steps may have replaced it or undone the work, which can ship a refunded order; default: false",
     ),
   ),
   force: Optional(
