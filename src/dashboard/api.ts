@@ -54,6 +54,11 @@ export function hasRole(role: string): boolean {
   return identity.value?.roles.some((one) => one === role) ?? false;
 }
 
+/** Returns whether the user may stop, resume and delete work that a producer has started. */
+export function canManage(): boolean {
+  return hasRole("producer") || hasRole("admin");
+}
+
 /**
  * @param given - null to use the tab's stored token, if any
  * @throws ApiError unauthenticated if the node rejects the token

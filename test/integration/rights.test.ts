@@ -249,6 +249,17 @@ describe("each route of the document", () => {
     );
   });
 
+  test("that stops work accepts an admin", () => {
+    const stopping = operations.filter(
+      ({ path, method }) =>
+        /\/(tasks|queues|schedules|batches|workflows)\//u.test(path) &&
+        (/\/(pause|cancel)$/u.test(path) ||
+          (/^delete$/iu.test(method) && /\/(schedules|batches)\//u.test(path))),
+    );
+    assert.ok(stopping.length >= 7);
+    assert.deepEqual(stopping.filter((one) => !one["x-roles"]?.includes("admin")).map(named), []);
+  });
+
   test("rejects unknown tokens and tokens of other roles", async () => {
     const wrong: string[] = [];
     for (const operation of operations) {

@@ -1,7 +1,7 @@
 /** The batch pages: the list with progress, and one batch with its counts and results. */
 import { Boxes } from "lucide-preact";
 import { useMemo, useState } from "preact/hooks";
-import { call, hasRole, pathOf, send } from "../api.ts";
+import { call, canManage, pathOf, send } from "../api.ts";
 import { navigate, route } from "../navigation.ts";
 import {
   Button,
@@ -106,7 +106,7 @@ export function BatchDetailPage({ name }: { readonly name: string }) {
   return (
     <>
       <PageHead title={name} up={up} about={about}>
-        {hasRole("producer") &&
+        {canManage() &&
           batchActions(batch).map((action) => (
             <Button
               key={action}

@@ -2,7 +2,7 @@
 import { CalendarClock } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { shortTaskId } from "../../common/base/task/id.ts";
-import { call, hasRole, pathOf, send } from "../api.ts";
+import { call, canManage, hasRole, pathOf, send } from "../api.ts";
 import { navigate } from "../navigation.ts";
 import {
   Button,
@@ -116,19 +116,23 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
     title: "",
     isExtra: true,
     cell: (schedule) =>
-      hasRole("producer") && (
+      canManage() && (
         <span class="row-actions">
           {schedule.state !== "finished" && (
             <Button variant="link" onClick={() => toggle(schedule, reload)}>
               {schedule.state === "paused" ? "Resume" : "Pause"}
             </Button>
           )}
-          <Button variant="link" onClick={() => editSchedule(schedule.name, reload)}>
-            Edit
-          </Button>
-          <Button variant="link" onClick={() => runNow(schedule.name, reload)}>
-            Run now
-          </Button>
+          {hasRole("producer") && (
+            <>
+              <Button variant="link" onClick={() => editSchedule(schedule.name, reload)}>
+                Edit
+              </Button>
+              <Button variant="link" onClick={() => runNow(schedule.name, reload)}>
+                Run now
+              </Button>
+            </>
+          )}
         </span>
       ),
   },
@@ -196,7 +200,7 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
   return (
     <>
       <PageHead title={name} up={up} about={<StateBadge of={data.state} />}>
-        {hasRole("producer") && (
+        {canManage() && (
           <>
             <Button onClick={() => remove(name)}>Delete</Button>
             {data.state !== "finished" && (
@@ -204,6 +208,10 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
                 {data.state === "paused" ? "Resume" : "Pause"}
               </Button>
             )}
+          </>
+        )}
+        {hasRole("producer") && (
+          <>
             <Button onClick={() => editSchedule(name, reload)}>Edit</Button>
             <Button variant="main" onClick={() => runNow(name, reload)}>
               Run now

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { shortTaskId } from "../../common/base/task/id.ts";
 import { stateDetail } from "../../common/base/task/state-summary.ts";
-import { call, hasRole, link, pathOf, send } from "../api.ts";
+import { call, canManage, hasRole, link, pathOf, send } from "../api.ts";
 import { useEvents } from "../events.ts";
 import { changeOrder } from "../order-actions.tsx";
 import {
@@ -198,7 +198,7 @@ function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => v
       {hasRole("admin") && isFinished && (
         <Button onClick={() => actOnTasks("purge", [task], reload)}>Delete</Button>
       )}
-      {hasRole("producer") && !isFinished && (
+      {canManage() && !isFinished && (
         <Button onClick={() => confirmCancel(task, reload)}>
           {task.ending ? "Skip the cleanup" : "Cancel task"}
         </Button>

@@ -4,7 +4,7 @@ import { ListChecks } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { stateDetail } from "../../common/base/task/state-summary.ts";
-import { call, hasRole } from "../api.ts";
+import { call, canManage, hasRole } from "../api.ts";
 import { changeMatches, changes, changesFor, type Match } from "../match-actions.ts";
 import { filterBy, route } from "../navigation.ts";
 import { changeOrder } from "../order-actions.tsx";
@@ -281,7 +281,7 @@ export function TasksPage() {
     [hasDetails, queue, state, isById],
   );
   const chosen = tasks.filter(({ id }) => selected.includes(id));
-  const onSelect = hasRole("admin") || hasRole("producer") ? setSelected : undefined;
+  const onSelect = canManage() ? setSelected : undefined;
   return (
     <>
       <PageHead title="Tasks" about={isById ? "Found by id" : describe(filter, order)}>
@@ -392,7 +392,7 @@ function BulkBar(props: { readonly tasks: readonly TaskJson[]; readonly onDone: 
   const unfinished = tasks.filter(({ state }) => !isFinishedState(state));
   const all: readonly (readonly [Bulk, string, readonly TaskJson[], boolean])[] = [
     ["retry", "Retry", ended, hasRole("admin")],
-    ["cancel", "Cancel", unfinished, hasRole("producer")],
+    ["cancel", "Cancel", unfinished, canManage()],
     ["purge", "Delete", tasks, hasRole("admin")],
   ];
   return (

@@ -1,7 +1,7 @@
 /** The workflow pages: the list with progress, and one workflow as a graph. */
 import { Workflow as WorkflowIcon } from "lucide-preact";
 import { useMemo } from "preact/hooks";
-import { hasRole, pathOf, send } from "../api.ts";
+import { canManage, pathOf, send } from "../api.ts";
 import { route } from "../navigation.ts";
 import {
   Button,
@@ -106,10 +106,10 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
   return (
     <>
       <PageHead title={name} up={up} about={about}>
-        {hasRole("producer") && ["active", "failed"].includes(data.state) && (
+        {canManage() && ["active", "failed"].includes(data.state) && (
           <Button onClick={() => change(name, "cancel", reload)}>Cancel workflow</Button>
         )}
-        {hasRole("producer") && ["failed", "canceled", "expired"].includes(data.state) && (
+        {canManage() && ["failed", "canceled", "expired"].includes(data.state) && (
           <Button variant="main" onClick={() => change(name, "retry", reload)}>
             Retry
           </Button>

@@ -121,6 +121,9 @@ export interface AlternativeRoles {
   readonly workerScope?: Scope;
 }
 
+/** The access to a route that stops, resumes or deletes work which a producer has started. */
+export const producerOrAdmin = { role: "any", anyOf: { roles: ["producer", "admin"] } } as const;
+
 /**
  * Reads the stored object that a path parameter names.
  * @throws QueueError not_found, also if the token does not allow the object's queues

@@ -23,7 +23,13 @@ import {
   waitSecondsParameter,
 } from "../../edge/http/fields.ts";
 import { inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
-import { type HttpCall, JsonText, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
+import {
+  type HttpCall,
+  JsonText,
+  producerOrAdmin,
+  type ResponseOf,
+  routeFactory,
+} from "../../edge/http/route.ts";
 import { missingShardsOf } from "../../router/shard-survey.ts";
 import type { BatchAction, FollowUpTask } from "./commands.ts";
 import { batchConstants } from "./constants.ts";
@@ -140,7 +146,7 @@ export const batchRoutes = [
     id: "deleteBatch",
     endpoint: "DELETE /batches/:id",
     summary: "Delete a finished batch with all its tasks",
-    role: "producer",
+    ...producerOrAdmin,
     response: [200, deletedSchema, "The batch was deleted"],
     async handle(call) {
       await change(call, "delete");
@@ -154,7 +160,7 @@ function actionRoute(action: Exclude<BatchAction, "delete">, summary: string) {
     id: `${action}Batch`,
     endpoint: `POST /batches/:id/${action}` as const,
     summary,
-    role: "producer",
+    ...producerOrAdmin,
     body: emptyBody,
     response: [200, batchSchema, "The batch"],
     handle: async (call) => batchResponse((await change(call, action)) as BatchView),

@@ -24,7 +24,7 @@ import {
   validateNewTask,
 } from "../../edge/http/fields.ts";
 import { inSlices, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
-import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
+import { type HttpCall, JsonText, producerOrAdmin, routeFactory } from "../../edge/http/route.ts";
 import { fieldMembers } from "../../edge/http/task-json.ts";
 import { missingShardsOf } from "../../router/shard-survey.ts";
 import {
@@ -116,7 +116,7 @@ export const scheduleRoutes = [
     id: "deleteSchedule",
     endpoint: "DELETE /schedules/:name",
     summary: "Delete a schedule; the tasks that it created remain",
-    role: "producer",
+    ...producerOrAdmin,
     response: [200, deletedSchema, "The schedule was deleted"],
     async handle(call) {
       await call.service.change(call.tenant, requestedSchedule(call), "delete");
@@ -172,7 +172,7 @@ function pauseRoute(action: "pause" | "resume", summary: string) {
     id: `${action}Schedule`,
     endpoint: `POST /schedules/:name/${action}` as const,
     summary,
-    role: "producer",
+    ...producerOrAdmin,
     body: emptyBody,
     response: [200, scheduleSchema, "The schedule"],
     async handle(call) {

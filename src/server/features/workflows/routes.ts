@@ -21,7 +21,12 @@ import {
 } from "../../edge/http/fields.ts";
 import { inSlices, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { checkNamedFields } from "../../edge/http/named-fields.ts";
-import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
+import {
+  type HttpCall,
+  producerOrAdmin,
+  type ResponseOf,
+  routeFactory,
+} from "../../edge/http/route.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
 import { findDenial, type WorkflowAccess } from "./access.ts";
 import { workflowOrders } from "./queries.ts";
@@ -180,7 +185,7 @@ function actionRoute(action: "cancel" | "retry", summary: string) {
     id: `${action}Workflow`,
     endpoint: `POST /workflows/:id/${action}` as const,
     summary,
-    role: "producer",
+    ...producerOrAdmin,
     body: emptyBody,
     response: [200, workflowSchema, "The workflow"],
     async handle(call) {

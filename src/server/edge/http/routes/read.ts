@@ -57,7 +57,7 @@ import {
   partialOptions,
   serializeBody,
 } from "../handler-tools.ts";
-import { type HttpCall, JsonText, routeFactory, routeTags } from "../route.ts";
+import { type HttpCall, JsonText, producerOrAdmin, routeFactory, routeTags } from "../route.ts";
 import { fieldError } from "../validation.ts";
 
 /** The path parameter of the routes of one task. */
@@ -205,7 +205,7 @@ export const readRoutes = [
     id: "cancelTask",
     endpoint: "POST /tasks/:id/cancel",
     summary: "Cancel a task; one that has begun its steps first runs its cleanup",
-    role: "producer",
+    ...producerOrAdmin,
     body: cancelTaskBody,
     response: [200, taskSchema, "The task: canceled, or unfinished with an `ending`"],
     async handle(call) {

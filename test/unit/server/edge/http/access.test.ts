@@ -266,7 +266,7 @@ const table: readonly {
     producer: 200,
     worker: 403,
     limited: 403,
-    admin: 403,
+    admin: 200,
   },
   { method: "GET", path: `/tasks/${id}`, producer: 200, worker: 200, limited: 200, admin: 200 },
   {
