@@ -742,6 +742,30 @@ class LateCompensationTest(StepCase):
         self.assertIn(f"step.cleanup.run does not run for the task {handle.id}", logs.output[0])
 
 
+class RefusedCompensationTest(StepCase):
+    def test_every_task_logs_the_first_step_that_follows_a_refusal(self):
+        def handler(payload, context):
+            try:
+                context.step.sleep("pack", "1d")
+            except QuorumQError:
+                try:
+                    context.step.run("refund", self.fail)
+                finally:
+                    context.step.run("release", self.fail)
+
+        with self.client.create_worker(tasks=[task(self.queue)(handler)]):
+            for _ in range(2):
+                handle = self.enqueue()
+                until(lambda handle=handle: self.names(handle))
+                with self.assertLogs("quorumq.worker", "WARNING") as logs:
+                    handle.cancel()
+                    self.assertEqual(self.failure_of(handle).state, "canceled")
+                self.assertIn(f"task {handle.id}: the step 'refund' does not run", logs.output[0])
+                lines = self.client.request("GET", f"/tasks/{handle.id}/log")["lines"]
+                self.assertEqual(len(lines), 1)
+                self.assertIn("'refund' does not run", lines[0]["text"])
+
+
 class InterruptedStepTest(StepCase):
     """An order is canceled while no worker has it."""
 

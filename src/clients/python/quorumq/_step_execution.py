@@ -158,6 +158,7 @@ class StepExecution:
         """The error with which the task fails, whatever its handler does."""
         self.has_seen_ending = False
         self.was_refused = False
+        self._has_reported_refusal = False
         """Whether a step has raised the reason for the ending."""
         self.is_cleanup_over = False
         """Whether no execution will run a further compensation of the handler."""
@@ -790,6 +791,11 @@ class StepExecution:
     def _is_overtaken(self, call: Call) -> bool:
         return self.log.ending is not None and not call.is_cleanup and call.kind != "loop"
 
+    def _warn(self, text: str) -> None:
+        """Adds a line to the task's log and to the worker's."""
+        self.state.log(text)
+        logger.warning("task %s: %s", self.link.task.id, text)
+
     def _is_refused(self, call: Call) -> bool:
         """A `run` that a failed worker may have begun runs again, to tell what it has done."""
         after_order = call.after_order if call.step is None else 0
@@ -897,8 +903,12 @@ class StepExecution:
                 continue
             call.is_busy, call.busy_since = True, time.monotonic()
             call.has_turn |= call.is_compensation and call.kind == "run"
-            if self._is_refused(call) and self.was_refused:
-                _warn_of_refusal(self.link.task.queue)
+            if self._is_refused(call) and self.was_refused and not self._has_reported_refusal:
+                self._has_reported_refusal = True
+                self._warn(
+                    f"the step {call.name!r} does not run, because its task is ending; "
+                    "compensation belongs in step.cleanup, such as step.cleanup.run"
+                )
             if call.item is not None or self._is_refused(call):
                 self._store(call, call.item or _refusal_of(call))
             elif self._needs_announcement(call):
@@ -1045,8 +1055,7 @@ class StepExecution:
         fields = {"name": call.name, "signalNumber": number, "discard": flaw is not None}
         taken = (await self._send("take", fields))["step"]
         if flaw is not None:
-            self.state.log(flaw)
-            logger.warning("task %s: %s", self.link.task.id, flaw)
+            self._warn(flaw)
         is_same = flaw is None and taken.get("signalNumber") == number
         if is_same and taken.get("omitted"):
             taken = {**taken, "result": step.get("result"), "omitted": False}
@@ -1330,12 +1339,6 @@ def _refusal_of(call: Call) -> Item:
 def ended_round(name: str) -> BaseException:
     """What a branch gets that has outlasted its round. Its steps never run."""
     return asyncio.CancelledError(f"the step {name!r} belongs to a round that has ended")
-
-
-@cache
-def _warn_of_refusal(queue: str) -> None:
-    advice = "compensation belongs in step.cleanup, such as step.cleanup.run"
-    logger.warning("a step in %s does not run, because its task is ending; %s", queue, advice)
 
 
 @cache

@@ -96,6 +96,7 @@ export class StepExecution implements StepListener {
   hasSeenEnding = false;
   /** Whether a step has thrown the reason for the ending. */
   wasRefused = false;
+  private hasReportedRefusal = false;
   /** The step that the handler received last; "" = none. */
   lastDelivered = "";
   /** The part of the output for text outside steps. It is the same whenever a replay gets here. */
@@ -805,6 +806,16 @@ export class StepExecution implements StepListener {
     return this.revocation !== null;
   }
 
+  /** Reports the first step that the handler calls after a refusal. It may be meant as a compensation. */
+  private reportRefusal(name: string): void {
+    if (this.hasReportedRefusal) return;
+    this.hasReportedRefusal = true;
+    const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
+    const text = `"${name}" does not run, because its task is ending; ${advice}`;
+    this.link.warn(`the step ${text}`);
+    warnOnce("refused", `step: ${text}`);
+  }
+
   /**
    * Runs or begins a step, and stores that.
    * @param isLate - whether it follows work outside steps. A cleanup could not tell whether such a `run`
@@ -814,10 +825,7 @@ export class StepExecution implements StepListener {
     const { spec } = call;
     const { name, kind } = spec;
     let isRefused = this.isRefused(call);
-    if (isRefused && this.wasRefused && kind !== "loop") {
-      const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
-      warnOnce("refused", `step: "${name}" does not run, because its task is ending; ${advice}`);
-    }
+    if (isRefused && this.wasRefused && kind !== "loop") this.reportRefusal(name);
     try {
       if (call.step === undefined) this.checkCapacity(call);
       if ((isLate || spec.isCleanup) && kind === "run" && !call.step && this.log.ending === null) {

@@ -268,3 +268,19 @@ test("a task with the maximum number of steps is refunded", async (t) => {
   await assert.rejects(handle.result(), /1,?000/u);
   assert.equal(refunds, 1);
 });
+
+test("every task whose cancel refuses a compensation outside step.cleanup logs that once", async (t) => {
+  const { handle, advance, client, job } = await startTask(t, async ({ step }) => {
+    const undo = (name: string) => step.run(name, () => assert.fail());
+    await step.sleep("pack", "1d").catch(() => undo("refund").finally(() => undo("release")));
+  });
+  const handles = [handle, await client.tasks.enqueue(job, {})];
+  await advance("1m");
+  for (const one of handles) await one.cancel();
+  await advance("1m");
+  for (const { id } of handles) {
+    const { lines } = await client.tasks.getLog(id);
+    assert.equal(lines.length, 1);
+    assert.match(lines[0]?.text ?? "", /"refund" does not run.*belongs in step\.cleanup/u);
+  }
+});
