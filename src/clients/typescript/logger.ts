@@ -28,11 +28,15 @@ export function withChild(logger: ApplicationLogger, bound: object = {}): Client
   if (typeof logger.child === "function") return logger as ClientLogger;
   const level =
     (name: (typeof logLevels)[number]): LogLine =>
-    (fields, text) =>
+    (fields, text) => {
       // As with pino, JavaScript code may pass only a message.
-      typeof fields === "string"
-        ? logger[name](bound, fields)
-        : logger[name]({ ...bound, ...fields }, text);
+      const [all, line] =
+        typeof fields === "string" ? [bound, fields] : [{ ...bound, ...fields }, text];
+      // The console would print the empty object.
+      if (logger === globalThis.console && Object.keys(all).length === 0)
+        globalThis.console[name]("%s", line);
+      else logger[name](all, line);
+    };
   return {
     debug: level("debug"),
     info: level("info"),

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { format } from "node:util";
 import { createClient } from "../../../../../src/clients/typescript/index.ts";
 import { withChild } from "../../../../../src/clients/typescript/logger.ts";
 
@@ -19,4 +20,15 @@ test("a logger without child, such as console, receives the bound fields with ea
 test("a logger that lacks a level is rejected", () => {
   const logger = { info: console.info, child: () => logger };
   assert.throws(() => Reflect.apply(createClient, null, [{ logger }]), /logger: must have/);
+});
+
+test("the console gets no empty fields", (t) => {
+  const { mock } = t.mock.method(console, "warn", () => undefined);
+  const logger = withChild(console);
+  logger.warn({}, "lost");
+  logger.child({ queue: "mail" }).warn({}, "slow");
+  assert.deepEqual(
+    mock.calls.map((call) => format(...call.arguments)),
+    ["lost", "{ queue: 'mail' } slow"],
+  );
 });
