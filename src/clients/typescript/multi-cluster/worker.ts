@@ -22,7 +22,6 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Process
   private readonly idle = new Set<StreamWorker>();
   private readonly retries = new Set<TimerHandle>();
   private isStopped = false;
-  private started: Promise<void> | null = null;
 
   /**
    * @param connections - one for each cluster, and at least one
@@ -55,12 +54,7 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Process
     return super.once(event, listener);
   }
 
-  start(): Promise<void> {
-    this.started = this.startAll();
-    return this.started;
-  }
-
-  private async startAll(): Promise<void> {
+  async start(): Promise<void> {
     try {
       // An unreachable cluster must not stop the work for the other clusters.
       await Promise.any(this.workers.map((worker) => this.startOne(worker)));
@@ -72,8 +66,6 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Process
   async stop(options: StopOptions = {}): Promise<void> {
     const isFirst = !this.isStopped;
     this.isStopped = true;
-    // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.
-    this.started?.catch(() => undefined);
     for (const timer of this.retries) timer.cancel();
     await Promise.all(this.workers.map((worker) => worker.stop(options)));
     if (isFirst) this.emit("stopped", {});

@@ -18,7 +18,10 @@ export function checkedWorker(inner: Worker, relay?: OutboxRelay): Worker {
   // A reload of the application's code stops the inner worker.
   if (relay) inner.once("stopped", stopRelay);
   const startBoth = async () => {
-    if (!isStopped) await relay?.start();
+    if (!isStopped) {
+      await relay?.start();
+      if (isStopped) return;
+    }
     await inner.start().catch(async (error: unknown) => {
       await relay?.stop();
       throw error;

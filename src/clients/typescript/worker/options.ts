@@ -99,7 +99,8 @@ export interface WorkerOptions {
  */
 export interface Worker extends Emits<WorkerEvents> {
   /**
-   * Connects and starts claiming tasks. Resolves once the first connection is established.
+   * Connects and starts claiming tasks. Resolves once the first connection is established, or if the
+   * worker is stopped before that.
    * @throws QuorumQError, such as unauthenticated or permission_denied, if the server rejects the
    *   worker
    */

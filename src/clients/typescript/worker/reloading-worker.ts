@@ -42,7 +42,6 @@ export class ReloadingWorker extends Emitter<WorkerEvents> implements Worker, Re
   private readonly forwarded = new Set<EventName>();
   /** The reloaded definitions of this tick. */
   private offered: TaskDefinition[] = [];
-  private started: Promise<void> | null = null;
   private isStopping = false;
 
   /** @throws QuorumQError invalid_argument */
@@ -81,17 +80,14 @@ export class ReloadingWorker extends Emitter<WorkerEvents> implements Worker, Re
       void other.stop(untilFinished);
     }
     workers.add(this);
-    this.started = this.current.start().catch((error: unknown) => {
+    return this.current.start().catch((error: unknown) => {
       workers.delete(this);
       throw error;
     });
-    return this.started;
   }
 
   async stop(options?: StopOptions): Promise<void> {
     this.isStopping = true;
-    // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.
-    this.started?.catch(() => undefined);
     reloadRegistry().workers.delete(this);
     await Promise.all([...this.workers].map((worker) => worker.stop(options)));
   }

@@ -250,9 +250,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.stopDrained();
     this.stream.beginShutdown();
     for (const end of this.stopWaiters) end();
-    // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.
-    this.started?.catch(() => undefined);
-    this.starting?.reject(new QuorumQError("closed", "the worker was stopped"));
+    // A shutdown signal can arrive while the worker connects, and is no failure.
+    this.starting?.resolve();
     this.starting = null;
     this.buffer.release();
     for (const held of [...this.waiting.splice(0), ...this.unconfirmed]) {

@@ -138,7 +138,7 @@ test("a producer's error and a worker's event name the failing address and the r
     worker.on("waiting", ({ error }) => resolve(error.message));
   });
   assert.match(reported, /^no connection for 3 s: 127\.0\.0\.1:9: connect ECONNREFUSED/u);
-  const stopped = worker.stop();
-  await assert.rejects(starting);
-  await stopped;
+  // A shutdown signal at this time must not end the program with an uncaught error.
+  await Promise.all([worker.stop(), starting]);
+  await assert.rejects(worker.start(), { code: "closed" });
 });
