@@ -314,7 +314,7 @@ function keyOf({ sha256 }: { readonly sha256: Buffer }): string {
   return sha256.toString("latin1");
 }
 
-/** Merges the entries of each token that has several: it may read what any of them allows. */
+/** Merges the entries of each token that has several: it may read what any of them allows, at that rate. */
 function readersOf(known: readonly TokenIdentity[]): ReadonlyMap<string, TokenIdentity> {
   const entries = new Map<string, TokenIdentity[]>();
   for (const one of known) {
@@ -332,7 +332,10 @@ function readersOf(known: readonly TokenIdentity[]): ReadonlyMap<string, TokenId
     const workers = all.filter((one) => one.hasRole("worker"));
     const scopes = unionOf(workers.map((one) => one.scopes));
     const roles = taskRoles.filter((role) => all.some((one) => one.hasRole(role)));
-    const entry = { sha256, tenant, subject, roles, scopes, queues };
+    const highest = (kind: keyof RateRule) =>
+      all.some(({ rate }) => rate[kind] === 0) ? 0 : Math.max(...all.map(({ rate }) => rate[kind]));
+    const rate = { requests: highest("requests"), bytes: highest("bytes") };
+    const entry = { sha256, tenant, subject, roles, scopes, queues, rate };
     readers.set(key, new TokenIdentity(entry, { isMultiTenant: true }));
   }
   return readers;

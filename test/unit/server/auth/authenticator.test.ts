@@ -274,3 +274,10 @@ test("a connection's last token authenticates neither another token nor a revoke
   authenticator.replace({ tokens: [entry("alpha", ["producer"])] });
   assert.throws(() => subjectOf("gamma"), { code: "unauthenticated" });
 });
+
+test("a token with several entries has their highest rate on routes for any role", () => {
+  const producer = entry("t", ["producer"], { rate: { requests: 5, bytes: 100 } });
+  const worker = entry("t", ["worker"], { rate: { requests: 9, bytes: 0 } });
+  assert.deepEqual(make([producer], true).authenticate("t", "any").rate, producer.rate);
+  assert.deepEqual(make([producer, worker]).authenticate("t", "any").rate, worker.rate);
+});
