@@ -85,9 +85,7 @@ export function mayBeReplaced(failed: StepEntry, steps: readonly StepEntry[]): Q
   return new QueueError(
     "precondition_failed",
     `the task has gone on after the cleanup step ${quoted(failed)} failed${later.length > 0 ? `, with ${listed(later)}` : ""}: ` +
-      "if that has undone its work, this retry could ship a refunded order, so start over instead " +
-      `(from the step ${quoted(steps[0] ?? failed)}, with force and repeat); ` +
-      "if it was a fallback, this retry would compensate twice; " +
+      "if that has undone the work or replaced this step, do not retry, which could ship a refunded order or compensate twice; " +
       `only if ${quoted(failed)} is still due, confirm with repeat, which runs no completed step again`,
     { field: "repeat" },
   );

@@ -434,33 +434,20 @@ test("a cancel that arrives after a temporary error gets its compensation", asyn
   assert.deepEqual([(await handle.get()).state, effects.at(-1)], ["canceled", "refund"]);
 });
 
-test("the refusals for a refunded shipment name the harm, and lead to a new charge", async (t) => {
-  const effects: string[] = [];
-  const keys = new Set<string>();
-  let isDown = true;
+test("no refusal advises the retry of a shipment that was refunded", async (t) => {
   const { handle, advance, client } = await startTask(t, async ({ step }) => {
-    await step.run("charge", ({ idempotencyKey }) => {
-      keys.add(idempotencyKey);
-      effects.push("charge");
-    });
-    try {
-      await step.cleanup.run("ship", () => (isDown ? fail() : effects.push("ship")));
-    } catch (error) {
-      await step.cleanup.run("refund", () => effects.push("refund"));
+    await step.run("charge", succeed);
+    await step.cleanup.run("ship", fail).catch(async (error) => {
+      await step.cleanup.run("refund", succeed);
       throw error;
-    }
+    });
   });
   await advance("1m");
-  isDown = false;
   const retry = (flags: object) => client.tasks.retry(handle.id, flags);
   for (const flags of [{}, { fromStep: "charge", compensated: true }])
     await assert.rejects(retry(flags), /unless a later step has .* or undone the work/u);
   await assert.rejects(
     retry({ fromStep: "ship" }),
-    /"refund": if that has undone its work, this retry could ship a refunded order, .*from the step "charge", with force and repeat/u,
+    /"refund": if that has undone the work .* do not retry, which could ship a refunded order/u,
   );
-  await retry({ fromStep: "charge", force: true, repeat: true });
-  await advance("1m");
-  assert.equal((await handle.get()).state, "completed");
-  assert.deepEqual([effects, keys.size], [["charge", "refund", "charge", "ship"], 2]);
 });
