@@ -743,7 +743,7 @@ class LateCompensationTest(StepCase):
 
 
 class RefusedCompensationTest(StepCase):
-    def test_every_task_logs_the_first_step_that_follows_a_refusal(self):
+    def test_every_task_logs_the_steps_that_follow_a_refusal(self):
         def handler(payload, context):
             try:
                 context.step.sleep("pack", "1d")
@@ -762,8 +762,8 @@ class RefusedCompensationTest(StepCase):
                     self.assertEqual(self.failure_of(handle).state, "canceled")
                 self.assertIn(f"task {handle.id}: the step 'refund' does not run", logs.output[0])
                 lines = self.client.request("GET", f"/tasks/{handle.id}/log")["lines"]
-                self.assertEqual(len(lines), 1)
-                self.assertIn("'refund' does not run", lines[0]["text"])
+                named = [line["text"].split("'")[1] for line in lines]
+                self.assertEqual(named, ["refund", "release"])
 
 
 class InterruptedStepTest(StepCase):

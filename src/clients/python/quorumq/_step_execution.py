@@ -76,6 +76,8 @@ YIELDED: Json = {"outcome": "yielded"}
 # The server's limits.
 _STEPS_MAX = 1000
 _CLEANUP_STEPS_MAX = 100
+# Keeps a canceled fan-out from filling the task's log.
+_REPORTED_REFUSALS_MAX = 10
 
 
 class StepLink(Protocol):
@@ -158,8 +160,8 @@ class StepExecution:
         """The error with which the task fails, whatever its handler does."""
         self.has_seen_ending = False
         self.was_refused = False
-        self._has_reported_refusal = False
         """Whether a step has raised the reason for the ending."""
+        self._reported_refusals = 0
         self.is_cleanup_over = False
         """Whether no execution will run a further compensation of the handler."""
         self.last_delivered: str | None = None
@@ -903,11 +905,12 @@ class StepExecution:
                 continue
             call.is_busy, call.busy_since = True, time.monotonic()
             call.has_turn |= call.is_compensation and call.kind == "run"
-            if self._is_refused(call) and self.was_refused and not self._has_reported_refusal:
-                self._has_reported_refusal = True
+            may_compensate = self._is_refused(call) and self.was_refused
+            if may_compensate and self._reported_refusals < _REPORTED_REFUSALS_MAX:
+                self._reported_refusals += 1
                 self._warn(
                     f"the step {call.name!r} does not run, because its task is ending; "
-                    "compensation belongs in step.cleanup, such as step.cleanup.run"
+                    "if it is a compensation, it belongs in step.cleanup"
                 )
             if call.item is not None or self._is_refused(call):
                 self._store(call, call.item or _refusal_of(call))

@@ -60,6 +60,9 @@ const refusalOf = ({ step }: Call): StepRequest => ({
 /** The errors after which the server may accept the same item later. */
 const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
 
+/** Keeps a canceled fan-out from filling the task's log. */
+const reportedRefusalsMax = 10;
+
 const isIdle = (call: Call) => !call.isBusy;
 const isWaiting = (call: Call) => call.isWaiting;
 
@@ -96,7 +99,7 @@ export class StepExecution implements StepListener {
   hasSeenEnding = false;
   /** Whether a step has thrown the reason for the ending. */
   wasRefused = false;
-  private hasReportedRefusal = false;
+  private laterRefusals = 0;
   /** The step that the handler received last; "" = none. */
   lastDelivered = "";
   /** The part of the output for text outside steps. It is the same whenever a replay gets here. */
@@ -806,11 +809,10 @@ export class StepExecution implements StepListener {
     return this.revocation !== null;
   }
 
-  /** Reports the first step that the handler calls after a refusal. It may be meant as a compensation. */
+  /** Reports a step that the handler calls after a refusal, because it may be meant as a compensation. */
   private reportRefusal(name: string): void {
-    if (this.hasReportedRefusal) return;
-    this.hasReportedRefusal = true;
-    const advice = "compensation belongs in step.cleanup, such as step.cleanup.run";
+    if (++this.laterRefusals > reportedRefusalsMax) return;
+    const advice = "if it is a compensation, it belongs in step.cleanup";
     const text = `"${name}" does not run, because its task is ending; ${advice}`;
     this.link.warn(`the step ${text}`);
     warnOnce("refused", `step: ${text}`);
