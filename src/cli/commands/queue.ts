@@ -207,7 +207,10 @@ async function runBulkAction(
   if (verb === "purge") {
     if (states.length === 0 && (flags.id ?? failureReason) === undefined)
       throw usageError("purge: select tasks with --state, --failure-reason or --id");
-    if (flags.yes !== true) throw usageError("purge removes tasks permanently; confirm with --yes");
+    if (flags.yes !== true)
+      throw usageError(
+        "purge removes tasks permanently, with any refund or other cleanup that they still owe; confirm with --yes",
+      );
   } else if (states.includes("completed") && (flags.id ?? to) === undefined) {
     // Later requests would otherwise select the tasks that have completed again.
     throw usageError("--state completed: requires --to or --id");

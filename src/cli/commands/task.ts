@@ -75,8 +75,10 @@ export function registerTask(registry: Registry): void {
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
     .action(act(runTaskUpdate));
   taskFlags.cancel
-    .addTo(task.command("cancel <id...>"))
+    .addTo(task.command("cancel [id...]"))
     .description("cancel tasks that have not finished")
+    .option(...byKey)
+    .option(...inQueue)
     .action(act(runTaskCancel));
   taskFlags.list
     .addTo(task.command("list"))
@@ -180,7 +182,8 @@ async function runTaskCancel(session: CliSession, ids: Args, flags: TaskFlags): 
   const canceled: TaskRecord[] = [];
   // A short id that does not resolve must leave all tasks unchanged.
   const fullIds: string[] = [];
-  for (const id of ids) fullIds.push(await resolveTaskId(client, id));
+  for (const id of ids.length > 0 ? ids : [undefined])
+    fullIds.push(await findTaskId(client, id, flags));
   for (const id of fullIds) {
     const task = await client.tasks.cancel(id, taskFlags.cancel.read(flags));
     canceled.push(task);
@@ -188,7 +191,7 @@ async function runTaskCancel(session: CliSession, ids: Args, flags: TaskFlags): 
   }
   if (!session.output.isJson && canceled.some(({ ending }) => ending !== undefined))
     session.terminal.note("a worker runs the cleanup of a task with steps; --force skips it");
-  session.output.print(ids.length === 1 ? canceled[0] : { tasks: canceled }, () => []);
+  session.output.print(canceled.length === 1 ? canceled[0] : { tasks: canceled }, () => []);
 }
 
 const pageMax = 1000;

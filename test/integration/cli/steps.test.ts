@@ -167,6 +167,11 @@ test("canceling a batch with --wait succeeds, and long results are printed in pa
   assert.deepEqual([count("QUEUE"), count(" idle ")], [2, 1001]);
 });
 
+test("a task is canceled by its idempotency key", async () => {
+  const id = (await run("enqueue unserved 1 --idempotency-key order-8")).trim();
+  assert.equal(await run("task cancel --idempotency-key order-8"), `${id} canceled\n`);
+});
+
 test("invalid arguments are named", async () => {
   for (const [line, code, text] of [
     ["task signal only-one", 64, /name of the signal/u],
@@ -174,6 +179,7 @@ test("invalid arguments are named", async () => {
     ["task signal id name 1 --file x", 64, /give it once/u],
     ["task signal id name yes", 65, /payload: not JSON; quote a string as '"text"' \(/u],
     ["task steps", 64, /either a task id or --idempotency-key/u],
+    ["task cancel", 64, /either a task id or --idempotency-key/u],
     ["task retry", 64, /either a task id or --idempotency-key/u],
     ["batch create --on-finish report", 65, /--on-finish: not JSON/u],
     ["batch create --on-finish []", 65, /--on-finish: must be a JSON object/u],
