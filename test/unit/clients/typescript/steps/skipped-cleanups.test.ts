@@ -269,7 +269,7 @@ test("a task with the maximum number of steps is refunded", async (t) => {
   assert.equal(refunds, 1);
 });
 
-test("every task whose cancel refuses a compensation outside step.cleanup logs that once", async (t) => {
+test("every task whose cancel refuses a compensation outside step.cleanup logs that", async (t) => {
   const { handle, advance, client, job } = await startTask(t, async ({ step }) => {
     const undo = (name: string) => step.run(name, () => assert.fail());
     await step.sleep("pack", "1d").catch(() => undo("refund").finally(() => undo("release")));
@@ -280,7 +280,23 @@ test("every task whose cancel refuses a compensation outside step.cleanup logs t
   await advance("1m");
   for (const { id } of handles) {
     const { lines } = await client.tasks.getLog(id);
-    assert.equal(lines.length, 1);
-    assert.match(lines[0]?.text ?? "", /"refund" does not run.*belongs in step\.cleanup/u);
+    const named = lines.map(({ text }) => /"(.+)" does not run.*step\.cleanup/u.exec(text)?.[1]);
+    assert.deepEqual(named, ["refund", "release"]);
   }
+});
+
+test("an empty last step turns a cancel during the charge into a refund", async (t) => {
+  const effects: string[] = [];
+  const { handle, advance } = await startTask(t, async ({ step }) => {
+    try {
+      await step.run("charge", () => handle.cancel().then(() => effects.push("charge")));
+      await step.run("commit", () => undefined);
+    } catch (error) {
+      await step.cleanup.run("refund", () => effects.push("refund"));
+      throw error;
+    }
+    await step.cleanup.run("ship", () => effects.push("ship"));
+  });
+  await advance("1m");
+  assert.deepEqual([(await handle.get()).state, effects], ["canceled", ["charge", "refund"]]);
 });
