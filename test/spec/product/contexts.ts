@@ -15,7 +15,7 @@ import { TaskHistoryRouter } from "../../../src/server/router/admin/task-history
 import { ShardClient } from "../../../src/server/router/shard-client.ts";
 import type { ShardRouter } from "../../../src/server/router/shard-router.ts";
 import { filesOf, parse } from "../../unit/server/config/sources.ts";
-import { specIdentity } from "./http-api.ts";
+import { type Exchange, specIdentity } from "./http-api.ts";
 
 const { config } = parse({
   env: { QUORUMQ_WEBHOOKS_SECRET: "a secret that is long enough to sign with" },
@@ -67,7 +67,11 @@ export function createContexts(router: ShardRouter, effects: Effects): Contexts 
   const base = { ...effects, calendar, self, config, budget: router.nodeBudget, placement: null };
   const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
   const taskHistory = new TaskHistoryRouter(router.routes);
-  const authenticator = { authenticate: () => specIdentity };
+  // A route that accepts several roles asks for the caller's identity in each of them.
+  const authenticator = {
+    authenticate: (_token: unknown, _role: unknown, socket?: Exchange["raw"]["socket"]) =>
+      socket?.caller ?? specIdentity,
+  };
   const ofWorkers = { holders: { record: ignore }, workers: { claimStarted: () => ignore } };
   const deps = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
   const http = createHttpContext(deps as unknown as HttpDeps, httpOptions, "");

@@ -7,7 +7,7 @@ import { forDialect } from "../../../src/common/api/schemas/common.ts";
 import { toQueueError } from "../../../src/common/api/wire-errors.ts";
 import { present } from "../../../src/common/base/assert.ts";
 import { noRate } from "../../../src/common/base/client-rate-limiter.ts";
-import type { Authenticator, Identity } from "../../../src/server/auth/authenticator.ts";
+import type { Identity } from "../../../src/server/auth/authenticator.ts";
 import { type HttpContext, sendError } from "../../../src/server/edge/http/context.ts";
 import type { HttpCall, HttpRoute } from "../../../src/server/edge/http/route.ts";
 import { coreRoutes } from "../../../src/server/edge/http/routes/index.ts";
@@ -73,7 +73,7 @@ export class Exchange {
   private readonly onClose: (() => void)[] = [];
   readonly raw = {
     destroyed: false,
-    socket: { destroyed: false },
+    socket: { destroyed: false, caller: specIdentity },
     once: (_event: "close", listener: () => void) => this.onClose.push(listener),
   };
 
@@ -104,18 +104,13 @@ export class Exchange {
 
 /** Starts a request. Its response arrives as virtual time runs. */
 export function sendRequest(
-  shared: HttpContext,
+  context: HttpContext,
   sent: ApiRequest,
   identity = specIdentity,
 ): Exchange {
-  // A route that accepts several roles asks for the caller's identity in each of them.
-  const withCaller = () => {
-    const authenticator = { authenticate: () => identity } as unknown as Authenticator;
-    return { ...shared, deps: { ...shared.deps, authenticator } };
-  };
-  const context = identity === specIdentity ? shared : withCaller();
   const { feature, route } = present(routes.get(sent.route), sent.route);
   const exchange = new Exchange();
+  exchange.raw.socket.caller = identity;
   const reply = exchange.code(route.response[0]) as unknown as FastifyReply;
   const request = {
     id: "request",
