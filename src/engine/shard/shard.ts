@@ -175,7 +175,7 @@ export class LiveShard implements Shard, ShardData {
     this.reads = {
       id: this.id,
       barrier: () => this.readBarrier(),
-      query: (query, args) => runQuery(this, query, args),
+      query: (query, args) => runQuery(this, query, args).catch(this.readFailed),
     };
     this.levels = this.createLevelManager(deps);
   }
@@ -480,12 +480,18 @@ export class LiveShard implements Shard, ShardData {
   }
 
   readTask(tenant: string, blockKey: string, offset: number): Promise<TaskRead | null> {
-    return readTask(this, tenant, { blockKey, offset });
+    return readTask(this, tenant, { blockKey, offset }).catch(this.readFailed);
   }
 
   readOldestReady(queue: QueueState): Promise<number> {
-    return readOldestReady(this, queue);
+    return readOldestReady(this, queue).catch(this.readFailed);
   }
+
+  /** A snapshot closes the store under the reads in progress, some time before its successor opens. */
+  private readonly readFailed = (error: unknown): never => {
+    if (!this.closed) throw error;
+    throw new QueueError("no_leader", "the replica is restarting", { retryAfterSeconds: 1 });
+  };
 
   /**
    * Batches the commands that arrive in one event-loop iteration, or during a write, into an entry.

@@ -2,6 +2,8 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, it } from "node:test";
 import type { LogIndex, Term } from "../../../../src/common/base/brand.ts";
+import { blockKeyBytes } from "../../../../src/common/base/task/id.ts";
+import type { Query } from "../../../../src/engine/shard/queries/query.ts";
 import { StorageError } from "../../../../src/engine/storage/kv.ts";
 import type { CreateResults } from "../../../../src/server/router/router.ts";
 import { Lab, type LabNode } from "./lab.ts";
@@ -138,6 +140,23 @@ describe("a group of replicas", () => {
     });
     await lab.until("the replica fails", () => failure !== null);
     ok(failure instanceof StorageError && failure.code === "io", String(failure));
+  });
+
+  it("refuses reads with a retryable error while a snapshot replaces the store", async () => {
+    const lab = await Lab.bootstrap(3);
+    const { shard } = lab.leader() as LabNode;
+    const blockKey = "k".repeat(blockKeyBytes);
+    const query: Query = { name: "row", run: ({ kv }) => kv.get(Buffer.from("k")) };
+    let errors: unknown[] | null = null;
+    const replace = async () => {
+      await shard.abandon();
+      await shard.kv.close();
+      const reads = [shard.reads.query(query, null), shard.readTask("default", blockKey, 0)];
+      errors = await Promise.all(reads.map((read) => read.catch((error) => error.code)));
+    };
+    lab.watch(replace(), () => undefined);
+    await lab.until("the reads end", () => errors !== null);
+    deepEqual(errors, ["no_leader", "no_leader"]);
   });
 
   it("sends a new member a snapshot even if the group never had a command", async () => {
