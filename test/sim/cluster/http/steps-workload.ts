@@ -292,14 +292,18 @@ class StepsRound {
     return shardOfTaskId(bytes, 0, this.api.script.sim.shardIds.length);
   }
 
-  /** A fault can hold up the cancel and the report of a child in another shard, but only while it lasts. */
+  /**
+   * A fault can hold up the cancel and the reports of a child in another shard, but only while it lasts.
+   * Until its first report, the step does not show the child's id.
+   */
   private async checkChildEnds(shown: readonly ShownStep[]): Promise<void> {
     const { api, id } = this;
     const { sim } = api.script;
     const expectation = `${id} learns of its canceled child`;
     let steps = shown;
-    while (steps.some((step) => step.childId && isUnfinished(step))) {
-      must(this.shardOf(this.childId ?? id) !== this.shardOf(id), "a cancel reaches the child", id);
+    while (steps.some((step) => step.name === "child" && isUnfinished(step))) {
+      const isRemote = this.childId === null || this.shardOf(this.childId) !== this.shardOf(id);
+      must(isRemote, "a cancel reaches the child", id);
       sim.expectations.add(expectation);
       await sim.sleep(100);
       ({ steps } = await api.sendFor<ShownSteps>("GET /tasks/:id/steps", id));
