@@ -703,6 +703,15 @@ export class LiveShard implements Shard, ShardData {
     if (this.closed) return;
     this.stopServing();
     this.stop();
+    // Until the replica is replaced, the router still consults its state to admit commands.
+    const { readStored } = this.state;
+    this.state.readStored = (key) => {
+      try {
+        return readStored(key);
+      } catch (error) {
+        return this.readFailed(error);
+      }
+    };
     for (const open of [this.applier, this.proposals]) open.failAll("the replica is restarting");
     await this.deps.commit.drain();
     await this.closeFiles();

@@ -1,5 +1,5 @@
 /** A replicated shard: writes, failover, reads and snapshots. */
-import { deepEqual, equal, ok } from "node:assert/strict";
+import { deepEqual, equal, ok, throws } from "node:assert/strict";
 import { describe, it } from "node:test";
 import type { LogIndex, Term } from "../../../../src/common/base/brand.ts";
 import { blockKeyBytes } from "../../../../src/common/base/task/id.ts";
@@ -157,6 +157,7 @@ describe("a group of replicas", () => {
     lab.watch(replace(), () => undefined);
     await lab.until("the reads end", () => errors !== null);
     deepEqual(errors, ["no_leader", "no_leader"]);
+    throws(() => shard.state.readRow("k"), { code: "no_leader" });
   });
 
   it("sends a new member a snapshot even if the group never had a command", async () => {
