@@ -19,7 +19,9 @@ export function checkedWorker(inner: Worker, relay?: OutboxRelay): Worker {
   if (relay) inner.once("stopped", stopRelay);
   const startBoth = async () => {
     if (!isStopped) {
-      await relay?.start();
+      await relay?.start().catch((error: unknown) => {
+        if (!isStopped) throw error;
+      });
       if (isStopped) return;
     }
     await inner.start().catch(async (error: unknown) => {
