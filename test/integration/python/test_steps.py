@@ -1,6 +1,7 @@
 import asyncio
 import http.client
 import json
+import pickle
 import socket
 import subprocess
 import sys
@@ -321,8 +322,7 @@ class StepTest(StepCase):
             early = step.wait_for("early")
             late = step.wait_for("second", signal="quote", payload=Quote, timeout="1h")
             never = step.wait_for("never", timeout=timedelta(milliseconds=10))
-            with self.assertRaisesRegex(TypeError, "no truth value"):
-                bool(early)
+            self.assertEqual(pickle.loads(pickle.dumps(early)), early)
             return [early.payload, late.payload.day.year, never]
 
         self.work(handler, concurrency=1)
@@ -437,6 +437,22 @@ class StepTest(StepCase):
         self.work(handler)
         self.enqueue().result(DEADLINE)
         self.assertEqual(effects, ["charge", "refund"])
+
+    def test_a_signal_as_a_condition_fails_the_task_even_if_the_error_is_caught(self):
+        def blocking(payload, context):
+            with suppress(Exception):
+                return bool(context.step.wait_for("ok"))
+
+        async def awaiting(payload, context):
+            with suppress(Exception):
+                return bool(await context.step.wait_for("ok"))
+
+        for handler in [blocking, awaiting]:
+            self.queue += "x"
+            self.work(handler)
+            handle = self.enqueue()
+            handle.signal("ok", True)
+            self.assertIn("no truth value", self.failure_of(handle).task.error)
 
     def test_mistakes_fail_the_task_even_if_they_are_caught(self):
         def forever(step):

@@ -91,7 +91,13 @@ class Signal(Generic[T]):
 
     def __bool__(self) -> bool:
         # `if signal:` would take an approval with the payload False for granted.
-        raise TypeError("a Signal has no truth value: test `is None` or its `payload`")
+        reason = "a Signal has no truth value: test `is None` or its `payload`"
+        if fail_task := getattr(self, "_fail_task", None):
+            fail_task(reason)
+        raise TypeError(reason)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Signal, (self.payload,)
 
 
 @dataclass(frozen=True)
@@ -162,7 +168,12 @@ class StepCalls:
             variables = contextvars.copy_context()
             call.check = lambda step: variables.run(schema.decode, data_of(step, "result"))
         step = await self._perform(call)
-        return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
+        if step["state"] == "timed_out":
+            return None
+        received = Signal(_decode(schema, step))
+        # It is not a field, which would be stored with the signal.
+        object.__setattr__(received, "_fail_task", self._fail_task)
+        return received
 
     async def wait_for_batch(
         self, name: str, batch_id: str, limit: StepDuration | None
@@ -320,6 +331,16 @@ class StepCalls:
             return self.execution.fail(reason) if closed_with is None else closed_with()
 
         raise await self.on_loop(violate)
+
+    def _fail_task(self, reason: str) -> None:
+        """Like `_violate`, for code that cannot await. Later calls reach the loop after it."""
+        execution = self.execution
+        if execution.closed_with is not None:
+            return
+        if isinstance(execution.branches, Threads):
+            execution.loop.call_soon_threadsafe(execution.fail, reason)
+        else:
+            execution.fail(reason)
 
     @asynccontextmanager
     async def _arguments(self, method: str) -> AsyncIterator[None]:
