@@ -439,20 +439,14 @@ class StepTest(StepCase):
         self.assertEqual(effects, ["charge", "refund"])
 
     def test_a_signal_as_a_condition_fails_the_task_even_if_the_error_is_caught(self):
-        def blocking(payload, context):
+        def handler(payload, context):
             with suppress(Exception):
                 return bool(context.step.wait_for("ok"))
 
-        async def awaiting(payload, context):
-            with suppress(Exception):
-                return bool(await context.step.wait_for("ok"))
-
-        for handler in [blocking, awaiting]:
-            self.queue += "x"
-            self.work(handler)
-            handle = self.enqueue()
-            handle.signal("ok", True)
-            self.assertIn("no truth value", self.failure_of(handle).task.error)
+        self.work(handler)
+        handle = self.enqueue()
+        handle.signal("ok", True)
+        self.assertIn("no truth value", self.failure_of(handle).task.error)
 
     def test_mistakes_fail_the_task_even_if_they_are_caught(self):
         def forever(step):
@@ -940,6 +934,18 @@ class AsyncStepTest(StepCase):
         errors = []
         asyncio.run(main())
         self.assertEqual(errors, [])
+
+    def test_a_signal_as_a_condition_fails_the_task_even_if_the_error_is_caught(self):
+        async def handler(payload, context):
+            with suppress(Exception):
+                return bool(await context.step.wait_for("ok"))
+
+        def script():
+            handle = self.enqueue()
+            handle.signal("ok", True)
+            self.assertIn("no truth value", self.failure_of(handle).task.error)
+
+        self.run_with(handler, script)
 
     def test_a_call_that_is_not_awaited_fails_the_task_until_the_code_is_corrected(self):
         effects, forgotten = [], []
