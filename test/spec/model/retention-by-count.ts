@@ -22,6 +22,8 @@ export const retentionByCount: Feature = (model) => {
   const displaced = new Set<Task>();
   /** Those of them that a failed child has needed. After its retry, time or the next edit removes them. */
   const parents = new Set<Task>();
+  /** A count of 0 also removes a child that has finished before it was set, once its parent releases it. */
+  const keptChildren = new Set<Task>();
   const retriedUntil = (task: Task) =>
     task.origin === "client" && task.fields.idempotencyKey !== undefined
       ? task.createdAt + retryMs
@@ -64,12 +66,18 @@ export const retentionByCount: Feature = (model) => {
 
     moved(task) {
       parents.delete(task);
+      keptChildren.delete(task);
       if (isFinished(task) && maxFor(task) === 0) displaced.add(task);
       else displaced.delete(task);
     },
 
     update() {
       displaceOldest();
+      for (const task of model.tasks) {
+        if (task.origin !== "child" || !isFinished(task)) continue;
+        if (isKept(task)) keptChildren.add(task);
+        else if (keptChildren.delete(task) && maxFor(task) === 0) displaced.add(task);
+      }
       // A unique task holds its key only while it exists, so only time removes it.
       for (const task of displaced) {
         if (isKept(task) || task.origin === "unique") continue;
