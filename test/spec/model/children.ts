@@ -111,6 +111,15 @@ function finishWithChild(model: Model, parent: Task, step: TaskStep, child: Task
     (refuses(parent, step) && parent.ending?.isConfirmed);
   if (isFinal) step.provisional = undefined;
   if (isFinal || parent.isAbandoned) later(model, () => abandon(model, step));
+  else abandonInCleanup(model, parent);
+}
+
+/** The children that have ended run again only with a parent in its cleanup, unless the same request purges that. */
+export function abandonInCleanup(model: Model, parent: Task): void {
+  later(model, () => {
+    for (const step of parent.state === "deleted" ? [] : stepsOf(parent).steps)
+      if (step.provisional && refuses(parent, step)) abandon(model, step);
+  });
 }
 
 /** Returns whether a child that has just ended runs again if its parent was retried in the meantime. */
@@ -195,7 +204,7 @@ export function reopenInParent(model: Model, child: Task): void {
     const [parent, step] = parentOf(model, child) ?? [];
     if (!parent || !step?.provisional || isFinished(child)) return;
     if (stepsOf(child).retriedForCleanupIn === model.step) return;
-    if (refuses(parent, step) && !isFinished(parent)) return cancelForParent(model, child);
+    if (refuses(parent, step) && !isFinished(parent)) return abandon(model, step);
     reopen(model, step);
     restartHandler(model, parent);
     heal(model, parent, step);

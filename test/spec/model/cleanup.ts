@@ -1,5 +1,5 @@
 /** step-protocol.md, "Failures" and "Cleanup": how a task with steps ends. */
-import { abandon, cancelChild, later, reopen } from "./children.ts";
+import { abandon, abandonInCleanup, cancelChild, later, reopen } from "./children.ts";
 import type { Expected, Model } from "./model.ts";
 import type { Cause, Ending, Task } from "./task.ts";
 import { finishStep, hasFailed, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
@@ -42,6 +42,7 @@ export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending[
     if (step.kind !== "child" && step.kind !== "loop" && !mayRun(step))
       finishStep(model, step, "canceled");
   }
+  if (!ending) abandonInCleanup(model, task);
   // The leases of the children may expire at the same instant.
   if (cause === "leaseExpiry") later(model, () => cancelChildren(model, refused));
   else cancelChildren(model, refused);

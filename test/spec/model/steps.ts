@@ -2,6 +2,7 @@
 import { rerunOne } from "./admin.ts";
 import {
   abandon,
+  abandonInCleanup,
   applyEffects,
   hasCompensated,
   heal,
@@ -103,6 +104,7 @@ function finishCleanup(model: Model, task: Task, named?: TaskStep): Expected {
   if (named) named.provisional = true;
   task.ending = { state, failureReason, ...ending, isConfirmed: true };
   task.ending.isFinal = true;
+  abandonInCleanup(model, task);
   stepsOf(task).retriedForCleanupIn = model.step;
   const own = stepsOf(task);
   own.settle();

@@ -46,7 +46,7 @@ const itemKinds = [
   /** The step waits. A child whose failure it has seen is retried. */
   "watch",
   "cancel",
-  /** The parent has acted on the child's failure, so the child must not run again. */
+  /** The parent has acted on the child's failure, or is in its cleanup. Only a `watch` runs the child again. */
   "abandon",
   /** The step no longer exists. */
   "release",

@@ -18,6 +18,7 @@ import {
   entryKind,
   entryState,
   hasSubject,
+  isOpenFailureAt,
   kindOf,
   ofKind,
   replaceable,
@@ -53,8 +54,19 @@ function isEnded(steps: TaskSteps, { flags }: StepEntry): boolean {
   return steps.refuses(flags) || steps.block.get(col.STATE, steps.offset) === taskState.canceled;
 }
 
+/**
+ * Returns whether the child of a provisional failure may run again only with its parent. If it were retried
+ * during the parent's cleanup, it could do its work in another shard before a cancel arrives.
+ */
+function isBarred(steps: TaskSteps, { child, flags }: StepEntry): boolean {
+  const hasCreated = child?.id === "";
+  return hasCreated && (steps.refuses(flags) || (steps.flags & stepFlags.isAbandoned) !== 0);
+}
+
 /** Cancels the children that end with their parent. One that was retried in the meantime keeps them. */
 export function cancelChildren(steps: StepDirectory): void {
+  for (const step of steps.select(isOpenFailureAt))
+    if (steps instanceof TaskSteps && isBarred(steps, step)) sendToChild(steps, step, "abandon");
   steps.update(isWaitingChild, (step) => {
     const isWanted = steps instanceof TaskSteps && !isEnded(steps, step);
     if (!isWanted) cancelChild(steps, step, cancelReasons.parent);
@@ -124,7 +136,7 @@ function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem)
   if (isUnwanted || (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed)) {
     step.flags &= ~entryFlags.isProvisional;
     sendToChild(steps, step, "abandon");
-  } else if (steps.flags & stepFlags.isAbandoned) sendToChild(steps, step, "abandon");
+  } else if (isBarred(steps, step)) sendToChild(steps, step, "abandon");
 }
 
 function recordReport(steps: TaskSteps, step: StepEntry, item: BacklogItem): void {
@@ -156,7 +168,7 @@ function recordRetry(steps: TaskSteps, step: StepEntry): boolean {
   // After a final failure, the child runs only if an operator has forced it, or until `abandon` arrives.
   if ((step.flags & entryFlags.isProvisional) === 0) return false;
   if (steps.refuses(step.flags) && !isFinished(steps.block.get(col.STATE, steps.offset))) {
-    sendToChild(steps, step, "cancel");
+    sendToChild(steps, step, "abandon");
     return false;
   }
   steps.reopen(step);

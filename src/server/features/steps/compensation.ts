@@ -61,8 +61,8 @@ export function taskHasActed(steps: readonly StepEntry[]): QueueError {
 
 export const parentHasActed = new QueueError(
   "precondition_failed",
-  "the task's parent has already acted on the failure, for example by a compensation: " +
-    `to start over, retry the parent from its first step (fromStep, --from-step); ${forceWarning}`,
+  "the task's parent has already acted on the failure, for example by a compensation, or has entered its cleanup: " +
+    `retry the parent instead, or start it over from its first step (fromStep, --from-step); ${forceWarning}`,
 );
 
 /** Replaces the refusal of a retry if the task's cleanup has failed, which the advice to use force would abandon. */

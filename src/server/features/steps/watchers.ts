@@ -420,6 +420,8 @@ const cancelWork = 2048;
 function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
   const { state, block, offset } = steps;
   const current = block.get(col.STATE, offset);
+  // Each ancestor that ends sends one, so passing all of them on would be quadratic in the depth of a tree.
+  if (isFinished(current) && steps.flags & stepFlags.isAbandoned) return;
   if (kind === "abandon" && linkId === taskId && current !== taskState.completed) {
     steps.flags |= stepFlags.isAbandoned;
     // The children that the cancel ends are told now, because the task may be removed before they report.

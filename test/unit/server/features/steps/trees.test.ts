@@ -238,6 +238,34 @@ for (const shards of [1, 4]) {
       },
     );
 
+    for (const state of ["failed", "canceled"]) {
+      scenario(
+        `of a ${state} descendant is refused during the root's cleanup, unlike that of the root`,
+        async (tree, node) => {
+          const root = await node.lease(roots);
+          await node.op(root, "open");
+          const child = await node.invoke(root);
+          await tree.settle();
+          const middle = await node.claim("kids");
+          const leaf = await node.invoke(middle, "kid", { queue: "leaves" });
+          await node.suspend(middle, "kid");
+          if (state === "failed") {
+            await node.finish(await node.claim("leaves"), failure);
+            await tree.rethrow("kids");
+            await tree.settle();
+          }
+          await node.change("cancel", root.id);
+          await tree.settle();
+          assert.equal(await tree.states(root.id, child, leaf), `leased ${state} ${state}`);
+          for (const id of [child, leaf])
+            assert.match(String((await tree.retry(id))["error"]), /has entered its cleanup/);
+          await node.op(root, "finish", undefined, { outcome: "cleaned_up" });
+          await tree.retry(root.id);
+          assert.equal(await tree.states(root.id, child, leaf), "ready ready ready");
+        },
+      );
+    }
+
     scenario("of a parent is refused if the child has compensated", async (tree, node) => {
       const [parent, child] = await tree.family();
       const lease = await node.claim("kids");
