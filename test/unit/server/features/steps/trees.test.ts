@@ -104,6 +104,17 @@ class TreeNode {
     return ids;
   }
 
+  /** Returns a running parent that has a cleanup, and its failed child. */
+  async familyWithCleanup(fields: object = {}): Promise<[string, string]> {
+    const lease = await this.node.lease(roots);
+    await this.node.op(lease, "open");
+    const child = await this.node.invoke(lease, "kid", fields);
+    await this.settle();
+    await this.node.finish(await this.node.claim("kids"), failure);
+    await this.settle();
+    return [lease.id, child];
+  }
+
   retry(id: string, fields: object = {}): Promise<Body> {
     return this.node.send("POST /tasks/:id/retry", id, fields);
   }
@@ -265,6 +276,44 @@ for (const shards of [1, 4]) {
         },
       );
     }
+
+    scenario(
+      "of a child is refused during its parent's cleanup after a restart",
+      async (tree, node) => {
+        const [parent, child] = await tree.familyWithCleanup();
+        tree.deliveries = "hold";
+        await node.change("cancel", parent);
+        await tree.restart();
+        await tree.settle();
+        assert.match(String((await tree.retry(child))["error"]), /has entered its cleanup/);
+      },
+    );
+
+    scenario(
+      "of a shared task is accepted during the cleanup of a parent that did not create it",
+      async (tree, node) => {
+        const unique = { queue: "kids", uniqueKey: "u" };
+        const { id } = await node.create(unique);
+        const [parent, child] = await tree.familyWithCleanup(unique);
+        assert.equal(child, id);
+        await node.change("cancel", parent);
+        await tree.settle();
+        await tree.retry(child);
+        assert.equal(await tree.states(parent, child), "leased ready");
+      },
+    );
+
+    scenario(
+      "of a child is refused during its parent's cleanup after a restore",
+      async (tree, node) => {
+        const [parent, child] = await tree.familyWithCleanup();
+        tree.deliveries = "lose";
+        await node.change("cancel", parent);
+        await tree.settle();
+        await tree.announceRestore(child);
+        assert.match(String((await tree.retry(child))["error"]), /has entered its cleanup/);
+      },
+    );
 
     scenario("of a parent is refused if the child has compensated", async (tree, node) => {
       const [parent, child] = await tree.family();
