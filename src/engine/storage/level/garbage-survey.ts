@@ -137,12 +137,24 @@ export function keyAt(position: bigint): Buffer {
 
 /** The lowest and the highest deleted key of each first byte, which stands for a kind of row. */
 export class DeletedKeys {
-  /** The number of deletes since the store was opened. */
+  /** The number of deletes, including those that were taken. */
   count = 0;
   private readonly bounds = new Map<number, { lowest: Uint8Array; highest: Uint8Array }>();
 
   add(key: Uint8Array): void {
     this.count++;
+    this.include(key);
+  }
+
+  addAll(other: DeletedKeys): void {
+    this.count += other.count;
+    for (const { lowest, highest } of other.bounds.values()) {
+      this.include(lowest);
+      this.include(highest);
+    }
+  }
+
+  private include(key: Uint8Array): void {
     const bounds = this.bounds.get(key[0] as number);
     if (bounds === undefined) {
       const lowest = Buffer.concat([key], positionBytes);

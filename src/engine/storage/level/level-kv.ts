@@ -353,9 +353,8 @@ export class LevelKv implements ScannableKv, CompactableStore {
     }
   }
 
-  async write(native: NativeBatch, { bytes }: LevelBatch): Promise<void> {
+  async write(native: NativeBatch, { bytes, deleted }: LevelBatch): Promise<void> {
     this.assertUsable();
-    this.writtenBytes += bytes;
     assert(!this.#writing, "one write in flight per store", this.#path);
     this.#writing = true;
     try {
@@ -363,6 +362,9 @@ export class LevelKv implements ScannableKv, CompactableStore {
       if (this.#compactorWrite) await this.#compactorWrite;
       this.#lastWrite = native._write(synced);
       await this.#lastWrite;
+      // A survey before this point finds the rows still live, and would not look at them again.
+      this.writtenBytes += bytes;
+      this.deleted.addAll(deleted);
     } catch (error) {
       throw this.#fail(error);
     } finally {
@@ -428,6 +430,7 @@ class LevelBatch implements KvBatch {
   /** Null once it is written or discarded, because another batch may then use it. */
   #open: NativeBatch | null;
   readonly #scratch: ScratchBuffer;
+  readonly deleted = new DeletedKeys();
   ops = 0;
   bytes = 0;
 
@@ -454,7 +457,7 @@ class LevelBatch implements KvBatch {
   del(key: Uint8Array): void {
     this.#native._del(key);
     this.ops++;
-    this.#kv.deleted.add(key);
+    this.deleted.add(key);
     this.bytes += key.length;
   }
 

@@ -29,7 +29,7 @@ import {
 export interface CompactableStore extends SurveyedStore {
   /** Bytes written since it was opened. */
   readonly writtenBytes: number;
-  /** The keys that durable or pending batches delete. */
+  /** The keys that written batches have deleted. */
   readonly deleted: DeletedKeys;
   /** Bytes on disk in the store's directory. */
   diskBytes(): Promise<number>;

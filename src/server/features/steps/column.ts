@@ -44,7 +44,7 @@ export const stepFlags = {
   isInterrupted: 1 << 18,
   /** A step of a parent refers to it. */
   isWatched: 1 << 19,
-  /** Its parent has acted on its failure, or no longer wants it. */
+  /** Its parent has acted on its failure, has entered its cleanup, or no longer wants it. */
   isAbandoned: 1 << 20,
   /** It is in the index of audit.ts. */
   hasRemoteLinks: 1 << 21,

@@ -149,6 +149,23 @@ test("rows that were written and deleted within one write buffer are freed", asy
   assert.ok((await store.kv.diskBytes()) < 400 * KiB);
 });
 
+for (const isLowOnSpace of [false, true]) {
+  const when = isLowOnSpace ? "low on space" : "quiet";
+  test(`a store that is ${when} frees rows whose deletion is pending during a survey`, async (t) => {
+    const store = await Store.create(t);
+    await store.put(ordered, numbers(0, 128), 64 * KiB);
+    await store.run(30);
+    store.isLowOnSpace = isLowOnSpace;
+    const batch = store.kv.batch();
+    await store.put(results, [0], 10);
+    for (const number of numbers(0, 128)) batch.del(ordered(number));
+    await store.run(6);
+    await batch.write();
+    await store.run(15);
+    await store.assertBelow(400 * KiB);
+  });
+}
+
 test("rows that were deleted before a restart are freed, and others are kept", async (t) => {
   const store = await Store.create(t);
   await store.put(results, numbers(0, 64), 64 * KiB);
