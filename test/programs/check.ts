@@ -322,6 +322,9 @@ class TaskCheck {
     const isLate = ({ task, kind, ms }: TaskEvent) =>
       task === call.child?.job.path && kind !== "retry" && ms > this.endMs;
     if (this.history.events.some(isLate)) return false;
+    // So does a wait that ends after the failure. The handler's branch has been refused by then.
+    const isWait = call.attempts === undefined && !call.child;
+    if (isWait && call.dueMs() > this.endMs) return false;
     const outcome = call.outcomes().find((one) => "value" in one);
     return outcome !== undefined && this.reference.settle(call, describeOutcome(outcome));
   }
