@@ -22,6 +22,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(381900571));
   // A canceled handler throws an error of its own, and has a hook.
   await assertAgrees(await runSeed(269357318));
+  // A sleep ends after its handler has failed in another branch.
+  await assertAgrees(await runSeed(776298124));
 });
 
 const calm: Trial = {
@@ -396,4 +398,17 @@ test("a loop that races a step has the same place before and in a failed handler
   ];
   const programs = [{ body: { kind: "all", id: 9, nodes } as const }];
   await assertAgrees(await runTrial({ ...calm, seed: 722523613, faults: [], programs }));
+});
+
+test("a race keeps its winner if a repeated request finds that the rival has finished too", async () => {
+  const child: Node = { kind: "child", id: 4, program: { body: { kind: "run", id: 3 } } };
+  const nodes: Node[] = [{ kind: "seq", nodes: [{ kind: "run", id: 2 }] }, child];
+  const after: Node[] = [
+    { kind: "run", id: 6 },
+    { kind: "sleep", id: 7, ms: 45_000 },
+    { kind: "run", id: 8 },
+  ];
+  const body: Node = { kind: "seq", nodes: [{ kind: "race", id: 1, nodes }, ...after] };
+  const faults = [{ kind: "lost response", at: 4 }] as const;
+  await assertAgrees(await runTrial({ ...calm, parks: false, faults, programs: [{ body }] }));
 });

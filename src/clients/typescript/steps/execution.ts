@@ -64,7 +64,6 @@ const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloade
 const reportedRefusalsMax = 10;
 
 const isIdle = (call: Call) => !call.isBusy;
-const isWaiting = (call: Call) => call.isWaiting;
 
 /** The errors after which it never will. */
 const rejectingCodes = new Set(["invalid_argument", "payload_too_large"]);
@@ -856,7 +855,11 @@ export class StepExecution implements StepListener {
       call.isNew = true;
       if (step?.state === "retrying") this.failed = { call, error: request.error };
       // Another call may have finished first, unknown to this execution. A load undoes what is not stored.
-      if (!isUnstored && hasFinished(step as StoredStep) && this.some(isWaiting)) this.unloaded++;
+      // If the request was repeated, a wait or a child may also have finished after a later item.
+      const isWork = kind === "run" || kind === "loop";
+      const mayPrecede = (other: Call) =>
+        other.isWaiting || (!isWork && other.isBusy && other !== call);
+      if (!isUnstored && hasFinished(step as StoredStep) && this.some(mayPrecede)) this.unloaded++;
     } catch (error) {
       this.calls.delete(call);
       throw error;
