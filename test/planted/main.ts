@@ -2,7 +2,7 @@
  * `npm run sim:planted` plants each bug in a bundle of the code and runs the simulator, or the test
  * that the bug names, until a checker or an assertion detects it. The seed in seeds.json runs first,
  * then seeds from 1 upwards. The exit code is 1 if a bug escapes, if its replacement is stale, or if
- * the seed that detects it also fails without it.
+ * the seed or test that detects it also fails without it.
  *
  *   --only B13,B15      only these bugs
  *   --part 0/8          only every eighth bug, starting with the first
@@ -49,9 +49,12 @@ type Result =
       readonly seed: number | null;
       readonly error: string;
     }
-  | { readonly kind: "ESCAPED" | "STALE" | "UNRELATED"; readonly error: string };
+  | { readonly kind: "ESCAPED" | "KILLED" | "STALE" | "UNRELATED"; readonly error: string };
 
-async function bundle(bug: Planted, outfile: string, sources = plantedSources(bug)): Promise<void> {
+/** The texts that replace source files, by path. */
+type Sources = ReadonlyMap<string, string>;
+
+async function bundle(bug: Planted, outfile: string, sources: Sources): Promise<void> {
   const plant: Plugin = {
     name: "plant",
     setup({ onLoad, onResolve }) {
@@ -79,19 +82,18 @@ async function bundle(bug: Planted, outfile: string, sources = plantedSources(bu
   });
 }
 
-/** Builds a copy of the repository with the bug, because an integration test starts dist/main.cjs. */
-async function buildCopy(bug: Planted, copy: string): Promise<void> {
+/** Builds a copy of the repository, because an integration test starts dist/main.cjs. */
+async function buildCopy(copy: string, sources: Sources): Promise<void> {
   for (const name of ["src", "test"])
     cpSync(join(root, name), join(copy, name), { recursive: true });
   for (const name of ["node_modules", ".ci", "proto", "package.json", "tsconfig.json"]) {
     symlinkSync(join(root, name), join(copy, name));
   }
-  for (const [path, text] of plantedSources(bug))
-    writeFileSync(join(copy, relative(root, path)), text);
+  for (const [path, text] of sources) writeFileSync(join(copy, relative(root, path)), text);
   const compiler = join(root, "node_modules/typescript/bin/tsc");
   const options = ["--noCheck", "--declaration", "false", "--outDir", join(copy, "dist")];
-  const { output, hasFailed } = await runNode([compiler, "-p", join(copy, "src"), ...options]);
-  if (hasFailed) throw new Error(`tsc: ${output}`);
+  const { output, outcome } = await runNode([compiler, "-p", join(copy, "src"), ...options]);
+  if (outcome !== "passed") throw new Error(`tsc: ${output}`);
 }
 
 function seedsFor({ id }: Planted): number[] {
@@ -101,18 +103,25 @@ function seedsFor({ id }: Planted): number[] {
   return recorded === undefined ? seeds : [recorded, ...seeds];
 }
 
-function runNode(args: readonly string[]): Promise<{ output: string; hasFailed: boolean }> {
+interface Run {
+  readonly output: string;
+  readonly outcome: "passed" | "failed" | "killed";
+}
+
+function runNode(args: readonly string[]): Promise<Run> {
   // A test may need its full number of seeds to detect a bug.
   const env = { ...process.env, TEST_NIGHTLY: "1" };
   const options = { env, timeout: searchTimeoutMs, maxBuffer: 1 << 26 };
   return new Promise((resolve) => {
     execFile(process.execPath, args, options, (error, stdout, stderr) => {
-      resolve({ output: stdout + stderr, hasFailed: error !== null && !error.signal });
+      const outcome = error === null ? "passed" : error.signal ? "killed" : "failed";
+      resolve({ output: stdout + stderr, outcome });
     });
   });
 }
 
-async function search(bug: Planted): Promise<Result> {
+/** Runs the bug's test, or the simulator with `seeds`, on the code with `sources`. */
+async function runWith(bug: Planted, sources: Sources, seeds: readonly number[]): Promise<Run> {
   // The bundle is written below node_modules, so that it can import packages.
   const folder = join(root, "node_modules/.cache/quorumq");
   const program = join(folder, `planted-${process.pid}-${bug.id}.mjs`);
@@ -122,31 +131,38 @@ async function search(bug: Planted): Promise<Result> {
     const args = ["--test-reporter=tap"];
     if (bug.testName) args.push(`--test-name-pattern=${bug.testName}`);
     if (bug.test?.startsWith("test/integration/")) {
-      await buildCopy(bug, copy);
+      await buildCopy(copy, sources);
       args.push("--import", new URL("../loader/register.mjs", import.meta.url).href);
       args.push(join(copy, bug.test));
     } else {
-      await bundle(bug, program);
+      await bundle(bug, program, sources);
       args.push(program);
     }
-    const world = bug.world ?? "cluster";
-    if (!bug.test) args.push(world, ...seedsFor(bug).map(String));
-    const { output, hasFailed } = await runNode(args);
-    const stale = staleCodeError(output);
-    if (stale !== null) return { kind: "STALE", error: stale };
-    const pattern = bug.test ? /(?<=^ +error: (?:\|-\s+)?)[^|\s].*/m : /\w*(?:Error|Violation)\b.*/;
-    const error = pattern.exec(output)?.[0];
-    if (!hasFailed || error === undefined) return { kind: "ESCAPED", error: output.slice(-100) };
-    const seed = [...output.matchAll(/^seed (\d+)$/gm)].at(-1)?.[1];
-    if (seed === undefined) return { kind: "found", seed: null, error };
-    await bundle(bug, program, new Map());
-    const control = await runNode([program, world, seed]);
-    if (!control.hasFailed) return { kind: "found", seed: Number(seed), error };
-    return { kind: "UNRELATED", error: `fails without the bug: ${world} ${control.output}` };
-  } catch (error) {
-    return { kind: "STALE", error: String(error) };
+    if (!bug.test) args.push(bug.world ?? "cluster", ...seeds.map(String));
+    return await runNode(args);
   } finally {
     for (const path of [program, copy]) rmSync(path, { recursive: true, force: true });
+  }
+}
+
+async function search(bug: Planted): Promise<Result> {
+  const pattern = bug.test ? /(?<=^ +error: (?:\|-\s+)?)[^|\s].*/m : /\w*(?:Error|Violation)\b.*/;
+  try {
+    const { output, outcome } = await runWith(bug, plantedSources(bug), seedsFor(bug));
+    const stale = staleCodeError(output);
+    if (stale !== null) return { kind: "STALE", error: stale };
+    if (outcome === "killed") return { kind: "KILLED", error: output.slice(-100) };
+    const error = pattern.exec(output)?.[0];
+    if (outcome === "passed" || !error) return { kind: "ESCAPED", error: output.slice(-100) };
+    const last = [...output.matchAll(/^seed (\d+)$/gm)].at(-1)?.[1];
+    const seed = last === undefined ? null : Number(last);
+    // On an overloaded machine, a test can fail with or without the bug.
+    const control = await runWith(bug, new Map(), seed === null ? [] : [seed]);
+    if (control.outcome === "passed") return { kind: "found", seed, error };
+    const reason = pattern.exec(control.output)?.[0] ?? control.output;
+    return { kind: "UNRELATED", error: `fails without the bug: ${reason}` };
+  } catch (error) {
+    return { kind: "STALE", error: String(error) };
   }
 }
 
