@@ -93,6 +93,7 @@ export function delayReason(waitsFor: string, steps: readonly StepJson[]): strin
   if (waitsFor === "sleep") return "sleeps";
   if (waitsFor === "child") return "waits for a child task";
   if (waitsFor === "batch") return "waits for a batch";
+  if (waitsFor === "parent") return "waits for its parent to accept the retry";
   if (waitsFor !== "signal") return "waits for an earlier task of its fairness key";
   const [name, ...others] = awaitedSignals(steps);
   if (name === undefined) return "waits for a signal";

@@ -27,6 +27,8 @@ export interface RetryOverrides {
   readonly isForced?: boolean;
   /** Whether the stored work of a completed task may take effect a second time. */
   readonly repeats?: boolean;
+  /** Whether the task waits, even if no guard `defers` it. */
+  readonly isDeferred?: boolean;
 }
 
 /** `S` is `State`, which cannot be imported here because it holds the guards. */
@@ -49,6 +51,6 @@ export interface RetryGuard<S> {
   holderOf?(state: S, task: TaskPlace): TaskPlace | null;
   /** Returns a task that still needs the result which a retry would discard, if there is one. */
   dependentOf?(state: S, task: TaskPlace): TaskPlace | null;
-  /** Returns whether the block's retried tasks wait (`isWaiting`) until the feature resumes them. */
-  defers(block: TaskBlock): boolean;
+  /** Returns whether a task that is about to be retried then waits (`waitsForOwner`) until the feature resumes it. */
+  defers(state: S, task: TaskPlace): boolean;
 }

@@ -220,7 +220,7 @@ export const operations = withLogNames({
   }),
   /** A queued task waits again, because a task that it depends on runs again, or its queue became ordered. */
   recall: operation(queued, [delayed], { startDeadline: "restart" }),
-  /** The tasks or the step that a task waits for have finished. */
+  /** The tasks or the step that a task waits for have finished, or its parent has accepted its retry. */
   resume: operation([delayed, waiting], enqueued, { startDeadline: "restart" }),
   /** The earlier tasks of a task's key have finished. */
   takeTurn: operation([delayed], [ready], { startDeadline: "restart" }),
@@ -801,8 +801,13 @@ export function retryTasks(
     });
   }
   for (const { block, offsets } of withOrderedKeysSorted(allowed)) {
-    const isDeferred = guards.some((guard) => guard.defers(block));
-    enqueueTasks(state, operations.retry, block, offsets, isDeferred ? never : 0, options);
+    const transition = new Transition(state, block, options);
+    for (const offset of offsets) {
+      const isDeferred =
+        overrides?.isDeferred || guards.some((guard) => guard.defers(state, { block, offset }));
+      transition.enqueue(operations.retry, offset, isDeferred ? never : 0);
+    }
+    transition.commit();
   }
   return allowed.map(({ offsets }, i) => (groups[i] as TaskGroup).offsets.length - offsets.length);
 }

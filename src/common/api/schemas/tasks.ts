@@ -256,7 +256,7 @@ export const taskSchema = namedObject(
     waitsFor: Optional(
       apiField.string(
         "Name of the limit that holds back a ready task; for a delayed task, `earlier task` in an " +
-          "ordered queue; for a waiting task, `sleep`, `signal`, `child` or `batch`",
+          "ordered queue, or `parent` after the retry of a child; for a waiting task, `sleep`, `signal`, `child` or `batch`",
       ),
     ),
     hasSteps: Optional(apiField.boolean("True if the task has stored steps or signals")),

@@ -11,6 +11,7 @@ import {
 } from "../../../common/base/task/state.ts";
 import type { AttachmentView } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
+import { waitsForParent } from "../../queue/owners.ts";
 import { maxAttemptsAt } from "../../queue/rules.ts";
 import {
   cancelReasonOf,
@@ -54,7 +55,7 @@ export interface TaskRead {
   readonly runAtMs: number;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `AttachmentView.waitsFor`. */
+  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, `parent`, or `AttachmentView.waitsFor`. */
   readonly waitsFor?: string;
   readonly hasSteps?: true;
   /** These four are those of `AttachmentView`, and are absent if null or 0. */
@@ -163,6 +164,7 @@ export function headOf(shard: State, block: TaskBlock, offset: number): Head | n
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
+    ...(waitsForParent(block, offset) && { waitsFor: "parent" }),
     ...(attached && attachedFields(attached, state)),
     ...(block.hasOptionalColumns && indexColumns(wall, block, offset)),
   };

@@ -29,8 +29,8 @@ const itemKinds = [
   // What a task's own move has left to do.
   /** It has begun its cleanup, was canceled, or was purged before it finished. */
   "ended",
-  /** It has failed, perhaps through a child that has been retried since. */
-  "failed",
+  /** It has failed, perhaps through a child that has been retried since, or has had to keep such children waiting. */
+  "answer",
   /** It was retried: its children and parents must agree with it. */
   "align",
   /** The same after a shard has lost history, and with that perhaps what the task has told them. */
@@ -62,6 +62,8 @@ const itemKinds = [
   "audit",
   /** A batch for which a step waits has a task that is held behind the step's own. */
   "deadlock",
+  /** From a step to its child, in answer to `retried`. An `abandon` that refuses the retry has preceded it. */
+  "resume",
 ] as const;
 
 /** The fields that a kind does not use are 0 or empty. */

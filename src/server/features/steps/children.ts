@@ -3,11 +3,18 @@
  * backlog (backlog.ts). watchers.ts has the child's side, and invoke.ts begins the link.
  */
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
-import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
+import { waitsForParent } from "../../../engine/queue/owners.ts";
+import { col, isFinished, type TaskPlace, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { unwatchBatch, watchBatch } from "./batch-waits.ts";
-import { stepFlags, stepFlagsOf, stepWorkPrefixes, suspendedFlags } from "./column.ts";
+import {
+  isAboutToFail,
+  stepFlags,
+  stepFlagsOf,
+  stepWorkPrefixes,
+  suspendedFlags,
+} from "./column.ts";
 import type { StepDirectory } from "./directory.ts";
 import {
   type ChildLink,
@@ -164,7 +171,10 @@ function recordCreation(steps: TaskSteps, step: StepEntry, { senderId }: Backlog
 }
 
 /** Lets the failed step of a child that runs again wait again. Returns whether it does. */
-function recordRetry(steps: TaskSteps, step: StepEntry): boolean {
+function recordRetry(steps: TaskSteps, step: StepEntry, { reports }: BacklogItem): boolean {
+  const link = linkOf(step);
+  // A restore may have lost the report.
+  link.reports = Math.max(link.reports, reports);
   // After a final failure, the child runs only if an operator has forced it, or until `abandon` arrives.
   if ((step.flags & entryFlags.isProvisional) === 0) return false;
   if (steps.refuses(step.flags) && !isFinished(steps.block.get(col.STATE, steps.offset))) {
@@ -207,17 +217,33 @@ function restartHandler(steps: TaskSteps): void {
   if (stepFlagsOf(block, offset) & suspendedFlags) steps.resumeAt(0);
 }
 
-/** Retries a task that has failed through a child's step, unless that step is still failed. */
-export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): void {
+/** Retries a task that has failed through a child's step, unless that step is still failed. Returns whether it tries. */
+export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): boolean {
   const { state, block, offset } = steps;
-  if (block.get(col.STATE, offset) !== taskState.failed) return;
+  if (block.get(col.STATE, offset) !== taskState.failed) return false;
   // A handler that wraps the child's error names no cause.
   const wasSeen = reopened && reopened.flags & (entryFlags.isAwaited | entryFlags.isPinned);
   const cause = steps.find(withFlag(entryFlags.isCause)) ?? (wasSeen ? reopened : null);
   const isHealed = cause?.state === entryState.waiting || cause?.state === entryState.completed;
-  // The guards of a retry need a prefetch, so it has a follow-up of its own.
-  if (cause?.kind === entryKind.child && isHealed)
-    state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
+  if (cause?.kind !== entryKind.child || !isHealed) return false;
+  retryLater(state, steps);
+  return true;
+}
+
+/** The guards of a retry need a prefetch, so it has a follow-up of its own. That also answers the children. */
+export function retryLater(state: State, task: TaskPlace): void {
+  state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, task));
+}
+
+/** Returns whether the task's own parent may yet act on its failure, so that its retried children must wait. */
+export function defersAnswers({ block, offset }: TaskPlace): boolean {
+  return waitsForParent(block, offset) || isAboutToFail(stepFlagsOf(block, offset));
+}
+
+/** Lets the children run that were retried while the task could not answer. */
+export function answerChildren(steps: TaskSteps): void {
+  if (defersAnswers(steps)) return;
+  for (const step of steps.select(isWaitingChild)) sendToChild(steps, step, "resume");
 }
 
 /** Processes an item from a child to its step. Returns the work that it took. */
@@ -237,7 +263,7 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
     link.isPending = false;
     if (kind === "created") recordCreation(steps, step, item);
     else if (kind === "report") recordReport(steps, step, item);
-    else if (kind === "retried") found.isRestarted = recordRetry(steps, step);
+    else if (kind === "retried") found.isRestarted = recordRetry(steps, step, item);
     else found.isRestarted = recordMissing(steps, step, item);
     return kind !== "missing" || !found.isRestarted;
   });
@@ -247,7 +273,12 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
   }
   if (found.isRestarted) restartHandler(steps);
   else steps.commit();
-  if (found.isRestarted && kind === "retried") healParent(steps, found.step);
+  if (kind === "retried") {
+    const isWaiting = found.step.state === entryState.waiting;
+    const isHealing = isWaiting && healParent(steps, found.isRestarted ? found.step : null);
+    if (!isWaiting || !(isHealing || defersAnswers(steps)))
+      sendToChild(steps, found.step, "resume");
+  }
   if (item.retainMs > 0) updateRetention(steps);
   return steps.work;
 }

@@ -5,6 +5,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { loadTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import type { BlockRebuilder, FollowUp, PutRow } from "../../../engine/queue/module.ts";
+import { waitsForParent } from "../../../engine/queue/owners.ts";
 import { col, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { prefetchGuards, retryTasks } from "../../../engine/queue/transition.ts";
@@ -21,6 +22,7 @@ import {
 import { recordBatchOutcome } from "./batch-waits.ts";
 import {
   alignChildren,
+  answerChildren,
   cancelChildren,
   healParent,
   receiveFromChild,
@@ -69,6 +71,12 @@ function failedTasks(state: State, id: string) {
   return task && isFailed ? [{ block: task.block, offsets: [task.offset] }] : [];
 }
 
+function retryHealed(state: State, id: string): void {
+  retryTasks(state, failedTasks(state, id));
+  const task = loadTask(state, parseAddress(id));
+  if (task) answerChildren(new TaskSteps(state, task.block, task.offset));
+}
+
 /** Processes the backlog or, with the id of a parent that has been healed, retries that. */
 export const stepsFollowUp: FollowUp = {
   prefix: stepWorkPrefixes.all,
@@ -80,7 +88,7 @@ export const stepsFollowUp: FollowUp = {
   },
   apply(state, id) {
     if (id === "") processStepBacklog(state);
-    else retryTasks(state, failedTasks(state, id));
+    else retryHealed(state, id);
   },
 };
 
@@ -92,6 +100,7 @@ function processItem(state: State, item: BacklogItem): number {
     case "cancel":
     case "abandon":
     case "release":
+    case "resume":
       return receiveFromParent(state, item);
     case "created":
     case "report":
@@ -119,8 +128,9 @@ function continueMove(state: State, item: BacklogItem): number {
   }
   const steps = new TaskSteps(state, task.block, task.offset);
   if (endsBatchWait) recordBatchOutcome(steps, item);
-  else if (kind === "failed") healParent(steps);
-  else if (kind === "repair") repair(steps);
+  else if (kind === "answer") {
+    if (!healParent(steps)) answerChildren(steps);
+  } else if (kind === "repair") repair(steps);
   else {
     if (kind === "wake") endFirstSleep(state, steps, item);
     else if (kind === "align" || kind === "realign") {
@@ -128,6 +138,8 @@ function continueMove(state: State, item: BacklogItem): number {
       alignChildren(steps);
       // A parent that no longer has the step responds with a release.
       notifyParents(state, steps, "created");
+      if (kind === "realign" && waitsForParent(steps.block, steps.offset))
+        notifyParents(state, steps, "retried");
     }
     cancelChildren(steps);
     steps.commit();

@@ -48,7 +48,7 @@ import {
   recordFailure,
 } from "./failure.ts";
 import { isEndingEntry, TaskSteps } from "./state.ts";
-import { hasCompensated, sendToChild } from "./watchers.ts";
+import { hasCompensated, hasCreator, sendToChild } from "./watchers.ts";
 
 const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
 const isFailureAt: EntryTest = (row, at) => isFailure(stateOf(row, at));
@@ -165,7 +165,7 @@ export function wouldRepeat(state: State, block: TaskBlock, offset: number): boo
 
 /**
  * Refuses the retry of a task that could only replay its failure, which needs `force` or a retry from
- * a step, and of one that would repeat its steps.
+ * a step, and of one that would repeat its steps. A child that would continue its work waits for its parent.
  */
 export const stepsGuard: RetryGuard<State> = {
   prefetch: () => null,
@@ -174,5 +174,8 @@ export const stepsGuard: RetryGuard<State> = {
     hasCompensated(state, { block, offset }) ||
     (!overrides?.repeats && wouldRepeat(state, block, offset)),
   predict: () => isUnretriable,
-  defers: () => false,
+  defers: (state, task) =>
+    hasCreator(state, task) &&
+    task.block.get(col.STATE, task.offset) !== taskState.completed &&
+    (stepFlagsOf(task.block, task.offset) & stepFlags.isEndConfirmed) === 0,
 };

@@ -12,9 +12,11 @@ import {
 import type { State } from "../../../engine/queue/state/state.ts";
 import { remoteLinksKey } from "./audit.ts";
 import { addToBacklog } from "./backlog.ts";
+import { defersAnswers, retryLater } from "./children.ts";
 import {
   endingFlags,
   endingOf,
+  isAboutToFail,
   reasonUnit,
   setStepColumns,
   stepDirectoryKey,
@@ -153,9 +155,13 @@ function informRelatives(state: State, block: TaskBlock, offset: number, from: n
   }
   if ((flags & stepFlags.hasChildren) === 0) return;
   if (isRetry) addToBacklog(state, "align", block, offset);
-  else if (to === taskState.failed) addToBacklog(state, "failed", block, offset);
   else if (isEnd && (to === taskState.canceled || to === taskState.removed))
     addToBacklog(state, "ended", block, offset);
+  // The retry of a child has overtaken the failure, and would have restarted the handler a moment earlier.
+  if (to === taskState.failed && flags & stepFlags.isOutdated && isAboutToFail(flags))
+    retryLater(state, { block, offset });
+  else if (to === taskState.failed || defersAnswers({ block, offset }))
+    addToBacklog(state, "answer", block, offset);
 }
 
 /** The kinds of steps that a suspended task can wait for, from the most telling. */

@@ -8,6 +8,7 @@ import { formatTaskId } from "../../../common/base/task/id.ts";
 import { taskStates } from "../../../common/base/task/state.ts";
 import { stepStates } from "../../../common/base/task/steps.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
+import type { RetryOverrides } from "../../../engine/queue/guard.ts";
 import {
   col,
   isDeferred,
@@ -64,7 +65,7 @@ import {
 import { failureOfTask, noBytes } from "./failure.ts";
 import { addSignal } from "./inbox.ts";
 import { TaskSteps } from "./state.ts";
-import { directoryOf, hasCompensated, notifyParents, sendToChild } from "./watchers.ts";
+import { directoryOf, hasCompensated, hasCreator, notifyParents, sendToChild } from "./watchers.ts";
 
 /** The maximum number of dropped steps that a retry logs, so that the handler's own lines remain. */
 const loggedStepsMax = 20;
@@ -137,7 +138,7 @@ function runAgain(state: State, task: TaskPlace, options: RetryOptions): QueueEr
   }
   const { isForced } = options;
   if (isForced && current !== taskState.completed && stepNumberOf(block, offset) > 0)
-    return retryKeepingSteps(state, task, isForced) ?? reopenAll(state, task);
+    return retryKeepingSteps(state, task, { isForced }) ?? reopenAll(state, task);
   if (current !== taskState.completed && owesOnlyCleanup(state, task))
     return retryCleanup(state, task);
   const [refused] = retryTasks(state, [{ block, offsets: [offset] }], null, options);
@@ -182,7 +183,7 @@ function retryCleanup(state: State, task: TaskPlace, named?: StepEntry): QueueEr
   // The retry erases the outcome, which the ending needs.
   const failure = block.get(col.STATE, offset) === taskState.failed && failureOfTask(state, task);
   const [link, reason] = [block.get(col.RESULT, offset), block.get(col.FAILURE_REASON, offset)];
-  const rejection = retryKeepingSteps(state, task, false);
+  const rejection = retryKeepingSteps(state, task);
   if (rejection) return rejection;
   const steps = new TaskSteps(state, block, offset);
   if (named) steps.update(isStepAt, (step) => void markForRepeat(steps, step, named));
@@ -208,14 +209,14 @@ function markForRepeat(steps: TaskSteps, step: StepEntry, { sequence }: StepEntr
 }
 
 /** Hides the steps from `retryTasks`, which would refuse the task, or drop all of a completed one. */
-function retryKeepingSteps(state: State, task: TaskPlace, isForced: boolean): QueueError | null {
+function retryKeepingSteps(state: State, task: TaskPlace, overrides: RetryOverrides = {}) {
   const { block, offset } = task;
   const [flags, number] = [stepFlagsOf(block, offset), stepNumberOf(block, offset)];
   const sharesKey = state.attachmentsOf(block, offset)?.sharesKeyWithAncestor(block, offset);
   setStepColumns(state, block, offset, 0, 0);
-  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], { sharesKey }, { isForced });
+  const [refused] = retryTasks(state, [{ block, offsets: [offset] }], { sharesKey }, overrides);
   setStepColumns(state, block, offset, flags, number);
-  return refused === 0 ? null : rejectionOf(state, task, 0, isForced);
+  return refused === 0 ? null : rejectionOf(state, task, 0, overrides.isForced === true);
 }
 
 /** Changes the steps of a task that leaves its ending behind. `change` returns false to drop one. */
@@ -284,7 +285,9 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   if (refusal) return refusal;
   const isUndone = options.isCompensated && mayBeUndone(stored, dropped);
   const keptKeys = keptKeysOf(stored, dropped);
-  const rejection = isFinished(current) ? retryKeepingSteps(state, task, options.isForced) : null;
+  const { isForced } = options;
+  const overrides = { isForced, isDeferred: !isForced && hasCreator(state, task) };
+  const rejection = isFinished(current) ? retryKeepingSteps(state, task, overrides) : null;
   if (rejection) return rejection;
   if (isFinished(current)) notifyParents(state, task, "retried");
   if (isDeferred(current) && !waitsForOwner(block, offset)) {
@@ -292,11 +295,10 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   }
   const steps = new TaskSteps(state, block, offset);
   const returned: [StepEntry, Buffer][] = [];
-  restart(steps, options.isForced, (step) => {
+  restart(steps, isForced, (step) => {
     if (step.sequence < first.sequence) {
       const hasFailed = step.state === entryState.failed;
-      if (step.state === entryState.canceled || (hasFailed && options.isForced))
-        return steps.reopen(step);
+      if (step.state === entryState.canceled || (hasFailed && isForced)) return steps.reopen(step);
       // The handler is about to act on the failures that it has seen before this step.
       if (step.flags & entryFlags.isProvisional) sendToChild(steps, step, "abandon");
       return true;

@@ -5,6 +5,9 @@
  *
  * A watcher counts the outcomes that it has reported, and a `watch` says how many its step has seen. A child
  * is retried only if these agree, so it runs once even if an operator retries it at the same time.
+ *
+ * A retried child stays delayed until the step that has created it answers (`resume`), because that may already
+ * have acted on the failure. A parent that is retried in turn answers only when its own parent has.
  */
 
 import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
@@ -22,7 +25,7 @@ import { create, createOwned } from "../../../engine/queue/commands/create.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import { checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
-import { ownerIdOf } from "../../../engine/queue/owners.ts";
+import { ownerIdOf, waitsForParent } from "../../../engine/queue/owners.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
 import {
   col,
@@ -38,7 +41,7 @@ import {
   fairnessKeysIn,
   RecordCursor,
 } from "../../../engine/queue/state/task-record.ts";
-import { retryTasks, Transition } from "../../../engine/queue/transition.ts";
+import { moveTask, operations, retryTasks, Transition } from "../../../engine/queue/transition.ts";
 import { indexLink } from "./audit.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { stepFlags, stepFlagsOf, stepNumberOf } from "./column.ts";
@@ -123,6 +126,12 @@ export function parentsOf(state: State, task: TaskPlace): string[] {
   return directoryOf(state, task)
     .select(isWatcher)
     .map(({ subject }) => subject);
+}
+
+/** Returns whether the step that has created a task still refers to it. */
+export function hasCreator(state: State, task: TaskPlace): boolean {
+  if ((stepFlagsOf(task.block, task.offset) & stepFlags.isWatched) === 0) return false;
+  return directoryOf(state, task).some(watcherOf(taskIdAt(state, task)));
 }
 
 /** Returns whether a child with this fairness key would be queued behind one of its ancestors. */
@@ -215,7 +224,7 @@ const sendWork = 512;
 export function sendToChild(
   steps: StepDirectory,
   { subject: taskId, child }: StepEntry,
-  kind: "watch" | "cancel" | "abandon" | "release",
+  kind: "watch" | "cancel" | "abandon" | "release" | "resume",
 ): void {
   if (child === null || taskId === "") return;
   const { state } = steps;
@@ -413,8 +422,8 @@ function retryChild(steps: TaskSteps, linkId: string): string | null {
     : "the child cannot run again, because its queue has become ordered";
 }
 
-/** The work of canceling a task, in the unit of `constants.stepWorkBytes`. */
-const cancelWork = 2048;
+/** The work of canceling or resuming a task, in the unit of `constants.stepWorkBytes`. */
+const moveWork = 2048;
 
 /** A task that the step has not created continues, and only the step ends. */
 function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
@@ -432,7 +441,7 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
     steps.commit();
   }
   if (isFinished(current)) return;
-  steps.work += cancelWork;
+  steps.work += moveWork;
   if (linkId === taskId) {
     cancelTask(state, block, offset, { reason: parentCanceledResult });
     return;
@@ -445,11 +454,22 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
   steps.commit();
 }
 
-function release(steps: TaskSteps, { linkId }: BacklogItem): void {
+/** Lets a retried child run, unless the item answers an earlier retry. */
+function resume(steps: TaskSteps, { kind, linkId, taskId, reports }: BacklogItem): void {
+  const { state, block, offset } = steps;
+  if (linkId !== taskId || !waitsForParent(block, offset)) return;
+  if (kind === "resume" && reports < (steps.find(watcherOf(linkId)) as StepEntry).count) return;
+  steps.work += moveWork;
+  moveTask(state, operations.resume, block, offset, taskState.ready);
+}
+
+function release(steps: TaskSteps, item: BacklogItem): void {
+  const { linkId } = item;
   steps.update(watcherOf(linkId), () => false);
   if (!steps.some(isWatcher)) steps.flags &= ~stepFlags.isWatched;
   steps.commit();
   updateRetention(steps);
+  resume(steps, item);
 }
 
 /** Processes an item from a step to its child. Returns the work that it took. */
@@ -460,6 +480,10 @@ export function receiveFromParent(state: State, item: BacklogItem): number {
   if (kind === "watch") {
     if (steps) watch(steps, item);
     else sendItem(state, { kind: "missing", taskId: senderId, senderId: taskId, linkId });
-  } else if (steps?.some(watcherOf(linkId))) (kind === "release" ? release : cancel)(steps, item);
+  } else if (steps?.some(watcherOf(linkId))) {
+    if (kind === "release") release(steps, item);
+    else if (kind === "resume") resume(steps, item);
+    else cancel(steps, item);
+  }
   return steps?.work ?? 0;
 }

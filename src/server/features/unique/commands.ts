@@ -41,6 +41,7 @@ import {
   type TaskBlock,
   type TaskPlace,
   taskState,
+  waitsForOwner,
 } from "../../../engine/queue/state/block.ts";
 import { decodeBlock } from "../../../engine/queue/state/block-codec.ts";
 import { idRowKey } from "../../../engine/queue/state/id-index.ts";
@@ -221,6 +222,7 @@ class GroupCreator {
     if (onDuplicate === "reject") return errorCodes.idempotency_conflict.number;
     if (onDuplicate === "keep" || !isUnstarted(holder)) return this.conclude(holder, "kept");
     if (onDuplicate === "replace") return this.refusal || this.replace(rowKey, holder);
+    if (waitsForOwner(holder.block, holder.offset)) return this.conclude(holder, "kept");
     const due = this.dueOf(holder.firstMs);
     if (due > state.counters.timeMs)
       enqueueTasks(state, operations.reschedule, holder.block, [holder.offset], due);

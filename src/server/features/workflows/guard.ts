@@ -43,7 +43,7 @@ export const workflowGuard: RetryGuard<State> = {
     );
     return findDependent(state, flow, index);
   },
-  defers: (block) => workflowIdOf(block) !== null,
+  defers: (_, { block }) => workflowIdOf(block) !== null,
 };
 
 /** The state, or the store. */

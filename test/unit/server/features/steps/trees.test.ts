@@ -6,6 +6,7 @@ import {
   homeShardOfKey,
   homeShardOfQueue,
 } from "../../../../../src/common/base/task/home-shard.ts";
+import type { State } from "../../../../../src/engine/queue/state/state.ts";
 import { shardOfTaskNamed } from "../../../../../src/server/features/steps/backlog.ts";
 import { stepsModule } from "../../../../../src/server/features/steps/commands.ts";
 import { assertHas, type Body, type Lease, StepNode } from "./harness.ts";
@@ -18,6 +19,8 @@ const failure = { state: "failed", error: "no" };
 class TreeNode {
   /** What happens to the items that one shard sends to another. */
   deliveries: "pass" | "hold" | "lose" | "repeat" = "pass";
+  /** A task whose shard neither sends nor receives items; "" = none. */
+  isolated = "";
   readonly node: StepNode;
 
   private constructor(node: StepNode) {
@@ -41,11 +44,18 @@ class TreeNode {
     const ignored = { done: () => undefined, failed: () => undefined };
     admission.submit = (target, command, bytes, callback, isInternal) => {
       const mode = command.kind === "deliverStepItems" ? this.deliveries : "pass";
-      if (mode === "hold") throw new QueueError("no_leader", "the shard is unavailable");
+      if (mode === "hold" || this.isCutOff(target, command))
+        throw new QueueError("no_leader", "the shard is unavailable");
       if (mode === "lose") return callback.done({ kind: "done" });
       if (mode === "repeat") submit(target, command, bytes, ignored, isInternal);
       submit(target, command, bytes, callback, isInternal);
     };
+  }
+
+  private isCutOff(target: number, command: { kind: string; source?: number }): boolean {
+    if (this.isolated === "" || command.kind !== "deliverStepItems") return false;
+    const shard = shardOfTaskNamed(this.node.product.shards[0]?.state as State, this.isolated);
+    return target === shard || command.source === shard;
   }
 
   /** Lets all items arrive, and checks the invariants. */
@@ -102,6 +112,18 @@ class TreeNode {
     await this.node.finish(child, failure);
     await this.rethrow();
     return ids;
+  }
+
+  /** Returns a root, its child that has the lease, and the failed child of that. */
+  async generations(): Promise<[string, Lease, string]> {
+    const [root] = await this.family();
+    await this.settle();
+    const middle = await this.node.claim("kids");
+    const leaf = await this.node.invoke(middle, "kid", { queue: "leaves" });
+    await this.settle();
+    await this.node.finish(await this.node.claim("leaves"), failure);
+    await this.settle();
+    return [root, middle, leaf];
   }
 
   /** Returns a running parent that has a cleanup, and its failed child. */
@@ -164,7 +186,7 @@ for (const shards of [1, 4]) {
         const [parent, child] = await tree.failedFamily();
         await tree.settle();
         tree.deliveries = "hold";
-        await tree.retry(child);
+        await tree.retry(child, { force: true });
         await node.finish(await node.claim("kids"), failure);
         await tree.retry(parent);
         assert.equal(await tree.states(child), "failed");
@@ -219,6 +241,27 @@ for (const shards of [1, 4]) {
       });
       await node.finish(lease, failure);
       assert.equal(await tree.states(parent, child), "ready ready");
+    });
+
+    scenario(
+      "of a child heals a parent that is just failing with its own error",
+      async (tree, node) => {
+        const [, middle, leaf] = await tree.generations();
+        await node.op(middle, "finish", "kid", { outcome: "threw" });
+        await tree.retry(leaf);
+        assert.equal(await tree.states(leaf), "delayed");
+        await node.finish(middle, failure);
+        assert.equal(await tree.states(middle.id, leaf), "ready ready");
+      },
+    );
+
+    scenario("of a child runs once its failing parent has been nacked", async (tree, node) => {
+      const [, middle, leaf] = await tree.generations();
+      await node.op(middle, "finish", "kid", { outcome: "threw" });
+      await tree.retry(leaf);
+      await tree.settle();
+      await node.must("POST /tasks/:id/nack", middle.id, { leaseToken: middle.leaseToken });
+      assert.equal(await tree.states(leaf), "ready");
     });
 
     scenario(
@@ -722,4 +765,97 @@ test("a retry from a cleanup step does not continue the work that was compensate
   await node.bare(lease, "finish", { outcome: "cleaned_up" });
   const retried = await node.send("POST /tasks/:id/retry", lease.id, { fromStep: "refund" });
   assertHas(retried, { code: "precondition_failed", field: "fromStep" });
+});
+
+describe("a retry in another shard than an ancestor", () => {
+  const retries: Record<string, (tree: TreeNode, id: string) => Promise<unknown>> = {
+    alone: (tree, id) => tree.retry(id),
+    "in bulk": (tree, id) => tree.node.change("retry", id),
+    "from a step": (tree, id) => tree.retry(id, { fromStep: "charge", repeat: true }),
+  };
+
+  for (const [how, retry] of Object.entries(retries)) {
+    test(`${how} does not start a child whose parent has just acted`, async () => {
+      const tree = await TreeNode.start(4);
+      const { node } = tree;
+      const [, child] = await tree.family();
+      await tree.settle();
+      const lease = await node.claim("kids");
+      await node.op(lease, "save", "charge");
+      await node.finish(lease, failure);
+      await tree.settle();
+      tree.deliveries = "hold";
+      assert.deepEqual(await tree.confirm(await node.claim("roots")), {});
+      await retry(tree, child);
+      await node.change("run-now", child);
+      assertHas(await node.task(child), { state: "delayed", waitsFor: "parent" });
+      assert.equal(await tree.states(child), "canceled");
+    });
+  }
+
+  /** Returns three generations that have failed but for the root, whose shard is cut off. */
+  async function cutOffRoot(): Promise<[TreeNode, Lease, string, string]> {
+    const tree = await TreeNode.start(4);
+    const [root, middle, leaf] = await tree.generations();
+    await tree.node.op(middle, "finish", "kid", { outcome: "failed" });
+    await tree.node.finish(middle, failure);
+    await tree.settle();
+    tree.isolated = root;
+    return [tree, await tree.node.claim("roots"), middle.id, leaf];
+  }
+
+  for (const depth of [1, 2]) {
+    for (const [event, expected] of [
+      ["does nothing", "ready ready"],
+      ["acts", "canceled canceled"],
+      ["is purged", "ready ready"],
+      ["is restored", "ready ready"],
+    ]) {
+      test(`at depth ${depth} starts no task until the root, which ${event}, has answered`, async () => {
+        const [tree, root, ...ids] = await cutOffRoot();
+        if (event === "acts") await tree.confirm(root);
+        if (event === "is purged") await tree.node.change("delete", root.id);
+        await tree.retry(ids[depth - 1] as string);
+        await tree.restart();
+        assert.equal(await tree.states(...ids), "delayed delayed");
+        tree.isolated = "";
+        if (event === "is restored") {
+          tree.deliveries = "lose";
+          assert.equal(await tree.states(...ids), "delayed delayed");
+          await tree.announceRestore(root.id);
+        }
+        assert.equal(await tree.states(...ids), expected);
+      });
+    }
+  }
+
+  test("ends with the cancel of the parent that waits in between", async () => {
+    const [tree, , middle, leaf] = await cutOffRoot();
+    await tree.retry(leaf);
+    await tree.settle();
+    await tree.node.change("cancel", middle);
+    assert.equal(await tree.states(middle, leaf), "canceled canceled");
+  });
+
+  test("does not wait if it is forced", async () => {
+    const [tree, , middle, leaf] = await cutOffRoot();
+    await tree.retry(middle, { force: true });
+    assert.equal(await tree.states(middle, leaf), "ready ready");
+  });
+
+  test("is not ended by a duplicate that postpones the child", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const unique = { queue: "kids", uniqueKey: "u", uniqueFor: "waiting" };
+    const [, child] = await tree.family(unique);
+    await tree.settle();
+    await node.change("cancel", child);
+    await tree.settle();
+    tree.deliveries = "hold";
+    await tree.retry(child);
+    const duplicate = { ...unique, onDuplicate: "postpone", delaySeconds: 1 };
+    assertHas(await node.create(duplicate), { id: child, outcome: "kept" });
+    await node.wait(2000);
+    assertHas(await node.task(child), { state: "delayed", waitsFor: "parent" });
+  });
 });
