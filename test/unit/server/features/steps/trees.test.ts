@@ -19,8 +19,8 @@ const failure = { state: "failed", error: "no" };
 class TreeNode {
   /** What happens to the items that one shard sends to another. */
   deliveries: "pass" | "hold" | "lose" | "repeat" = "pass";
-  /** A task whose shard neither sends nor receives items; "" = none. */
-  isolated = "";
+  /** The tasks whose shards cannot send items, and cannot receive them. */
+  cutOff: { from?: string; to?: string } = {};
   readonly node: StepNode;
 
   private constructor(node: StepNode) {
@@ -53,9 +53,10 @@ class TreeNode {
   }
 
   private isCutOff(target: number, command: { kind: string; source?: number }): boolean {
-    if (this.isolated === "" || command.kind !== "deliverStepItems") return false;
-    const shard = shardOfTaskNamed(this.node.product.shards[0]?.state as State, this.isolated);
-    return target === shard || command.source === shard;
+    if (command.kind !== "deliverStepItems") return false;
+    const state = this.node.product.shards[0]?.state as State;
+    const shardOf = (id?: string) => id && shardOfTaskNamed(state, id);
+    return target === shardOf(this.cutOff.to) || command.source === shardOf(this.cutOff.from);
   }
 
   /** Lets all items arrive, and checks the invariants. */
@@ -800,7 +801,7 @@ describe("a retry in another shard than an ancestor", () => {
     await tree.node.op(middle, "finish", "kid", { outcome: "failed" });
     await tree.node.finish(middle, failure);
     await tree.settle();
-    tree.isolated = root;
+    tree.cutOff = { from: root, to: root };
     return [tree, await tree.node.claim("roots"), middle.id, leaf];
   }
 
@@ -818,7 +819,7 @@ describe("a retry in another shard than an ancestor", () => {
         await tree.retry(ids[depth - 1] as string);
         await tree.restart();
         assert.equal(await tree.states(...ids), "delayed delayed");
-        tree.isolated = "";
+        tree.cutOff = {};
         if (event === "is restored") {
           tree.deliveries = "lose";
           assert.equal(await tree.states(...ids), "delayed delayed");
@@ -835,6 +836,50 @@ describe("a retry in another shard than an ancestor", () => {
     await tree.settle();
     await tree.node.change("cancel", middle);
     assert.equal(await tree.states(middle, leaf), "canceled canceled");
+  });
+
+  test("does not take the answer to an earlier retry for its own", async () => {
+    const tree = await TreeNode.start(4);
+    const [, child] = await tree.familyWithCleanup();
+    tree.cutOff = { to: child };
+    await tree.retry(child);
+    await tree.settle();
+    tree.cutOff = { from: child, to: child };
+    await tree.node.change("cancel", child);
+    await tree.retry(child);
+    tree.cutOff = { from: child };
+    assert.equal(await tree.states(child), "delayed");
+    tree.cutOff = {};
+    assert.equal(await tree.states(child), "ready");
+  });
+
+  test("runs although a restore has lost the report of the failure", async () => {
+    const tree = await TreeNode.start(4);
+    const [, child] = await tree.family();
+    await tree.settle();
+    tree.deliveries = "lose";
+    await tree.node.finish(await tree.node.claim("kids"), failure);
+    await tree.settle();
+    tree.deliveries = "pass";
+    await tree.retry(child);
+    assert.equal(await tree.states(child), "ready");
+  });
+
+  test("does not wait if it only continues a cleanup, which no cancel would move", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const [, child] = await tree.family();
+    await tree.settle();
+    const lease = await node.claim("kids");
+    await node.op(lease, "open");
+    await node.op(lease, "save", "charge");
+    await node.change("cancel", child);
+    await node.op(lease, "confirm", undefined, { names: [] });
+    await node.must("POST /tasks/:id/cancel", child, { force: true });
+    await tree.settle();
+    tree.deliveries = "hold";
+    await tree.retry(child);
+    assertHas(await node.task(child), { state: "ready", ending: "canceled" });
   });
 
   test("does not wait if it is forced", async () => {
