@@ -1,7 +1,15 @@
 /** steps.md, "Child tasks" and "Retrying a task": what parents and children do to each other. */
 import { cancel, rerun } from "./admin.ts";
 import type { Model } from "./model.ts";
-import { isEnding, isFinished, isUnfinished, type Task, type TaskFields, toMs } from "./task.ts";
+import {
+  isEnding,
+  isFinished,
+  isUnfinished,
+  isWaiting,
+  type Task,
+  type TaskFields,
+  toMs,
+} from "./task.ts";
 import { finishStep, isPending, parentOf, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
 
 /** What follows from a request once it has moved all the tasks that it names. */
@@ -185,16 +193,20 @@ export function retryChildren(model: Model, parent: Task): void {
 }
 
 /** Returns whether a task has failed through the step of a child, and that step is no longer failed. */
-export function isHealed(task: Task, reopened?: TaskStep): boolean {
+export function isHealed(model: Model, task: Task, reopened?: TaskStep): boolean {
   const seen = reopened?.wasAwaited || reopened?.pinned ? reopened : undefined;
   const cause = stepsOf(task).steps.find(({ isCause }) => isCause) ?? seen;
   const isReopened = cause?.state === "waiting" || cause?.state === "completed";
-  return task.state === "failed" && cause?.kind === "child" && isReopened;
+  // Otherwise the task's own parent could compensate beside the retried child.
+  const mustRun =
+    parentOf(model, task) !== undefined &&
+    stepsOf(task).steps.some((step) => step.owesAnswer && isPending(step));
+  return task.state === "failed" && (mustRun || (cause?.kind === "child" && isReopened));
 }
 
 export function heal(model: Model, task: Task, reopened?: TaskStep): void {
   later(model, () => {
-    if (isHealed(task, reopened)) rerun(model, [task]);
+    if (isHealed(model, task, reopened)) rerun(model, [task]);
   });
 }
 
@@ -202,11 +214,36 @@ export function heal(model: Model, task: Task, reopened?: TaskStep): void {
 export function reopenInParent(model: Model, child: Task): void {
   later(model, () => {
     const [parent, step] = parentOf(model, child) ?? [];
-    if (!parent || !step?.provisional || isFinished(child)) return;
+    if (!parent || !step || isFinished(child)) return;
     if (stepsOf(child).retriedForCleanupIn === model.step) return;
+    step.owesAnswer = true;
+    if (!step.provisional) return heal(model, parent);
     if (refuses(parent, step) && !isFinished(parent)) return abandon(model, step);
     reopen(model, step);
     restartHandler(model, parent);
     heal(model, parent, step);
   });
+}
+
+const waitsForParent = (task: Task) => task.origin === "child" && isWaiting(task);
+
+/** Accepts or refuses the retries of children whose parents can tell. Returns whether a task has changed. */
+export function answerRetries(model: Model): boolean {
+  let hasChanged = false;
+  for (const child of model.tasks) {
+    const [parent, step] = parentOf(model, child) ?? [];
+    if (
+      parent &&
+      (waitsForParent(parent) || (stepsOf(parent).isOutdated && parentOf(model, parent)))
+    )
+      continue;
+    if (step) step.owesAnswer = false;
+    if (!waitsForParent(child)) continue;
+    hasChanged = true;
+    const hasEnded = parent && isFinished(parent) && parent.state !== "completed";
+    const isUnsafe = hasEnded && parentOf(model, parent) && (!step?.cleanup || parent.isAbandoned);
+    if (step && (!isPending(step) || isUnsafe)) abandon(model, step);
+    else model.enqueue(child, "retryAccepted");
+  }
+  return hasChanged;
 }

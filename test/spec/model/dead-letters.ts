@@ -20,7 +20,7 @@ function copyIfFailed(model: Model, task: Task): void {
 export const deadLetters: Feature = (model) => ({
   moved(task) {
     // A copy of a task that is retried at once would run its work twice.
-    if (isHealed(task)) later(model, () => copyIfFailed(model, task));
+    if (isHealed(model, task)) later(model, () => copyIfFailed(model, task));
     else copyIfFailed(model, task);
   },
 });

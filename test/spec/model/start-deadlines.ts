@@ -12,6 +12,7 @@ const restarts: readonly Cause[] = [
   "reschedule",
   "predecessorRerun",
   "predecessorsFinished",
+  "retryAccepted",
   "hold",
   "earlierTasksFinished",
 ];

@@ -3,6 +3,7 @@ import { rerunOne } from "./admin.ts";
 import {
   abandon,
   abandonInCleanup,
+  answerRetries,
   applyEffects,
   hasCompensated,
   heal,
@@ -132,11 +133,17 @@ function restart(model: Model, task: Task, force = false): Expected {
 }
 
 /** Unlike a plain retry, one from a step keeps all earlier steps, and ignores what they have decided. */
-function rerunKeepingSteps(model: Model, task: Task, force = false): Expected | undefined {
+function rerunKeepingSteps(
+  model: Model,
+  task: Task,
+  force = false,
+  waits = false,
+): Expected | undefined {
   const own = stepsOf(task);
   const { ending, isDecided, isAbandoned } = task;
   const [, step] = parentOf(model, task) ?? [];
   replaceSteps(task);
+  stepsOf(task).startsAtOnce = !waits;
   Object.assign(task, { ending: null, isDecided: false, isAbandoned: false });
   const refusal = rerunOne(model, task, force);
   replaceSteps(task, own);
@@ -211,7 +218,7 @@ function retry(model: Model, task: Task, body: Retry): Expected {
   if (!force && needsForce(model, task, later)) return { code: "precondition_failed" };
   const isUndone = body.compensated === true && mayBeUndone(task, later);
   if (!repeat && needsRepeat(task, later, isUndone)) return { code: "precondition_failed" };
-  const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force) : undefined;
+  const refusal = isFinished(task) ? rerunKeepingSteps(model, task, force, !force) : undefined;
   if (refusal) return refusal;
   if (task.state !== "ready" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const dropped = own.drop((step) => later.includes(step));
@@ -290,6 +297,12 @@ export const steps: Feature = (model) => ({
 
   excludes: (task) => hasCompensated(model, task) || task.isAbandoned === true,
 
+  reruns(task) {
+    const doesWork = task.state !== "completed" && !task.ending?.isConfirmed;
+    const waits = doesWork && !stepsOf(task).startsAtOnce && parentOf(model, task);
+    return waits ? "afterOtherTasks" : undefined;
+  },
+
   keeps: (task) => parentOf(model, task) !== undefined,
 
   reschedules(task, wakes) {
@@ -334,7 +347,8 @@ export const steps: Feature = (model) => ({
   },
 
   update() {
-    applyEffects(model);
+    do applyEffects(model);
+    while (answerRetries(model));
     for (const task of model.tasks) {
       stepsOf(task).endOverdue(model);
       updateSuspension(model, task);

@@ -42,6 +42,8 @@ export interface TaskStep {
   held?: readonly string[];
   /** Whether the child has started over after it had completed. */
   isUnlinked?: boolean;
+  /** Whether its child was retried, and it has yet to accept or refuse that. */
+  owesAnswer?: boolean;
   /** Whether a retry with `repeat` allows a new child in the place of a purged one. */
   isReplaceable?: boolean;
   /** Until when the failed child needs its parent. */
@@ -119,6 +121,8 @@ class TaskSteps {
   retriedForCleanupIn = -1;
   /** The step of the test in which the task was retried with `repeat`. */
   repeatedIn = -1;
+  /** Whether the task's next retry does not wait for its parent. */
+  startsAtOnce = false;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;

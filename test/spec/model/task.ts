@@ -26,6 +26,7 @@ export type Cause =
   | "reschedule"
   | "predecessorRerun"
   | "predecessorsFinished"
+  | "retryAccepted"
   /** The task would be ready, but is not the first of its key in an ordered queue. */
   | "hold"
   | "earlierTasksFinished"
@@ -172,7 +173,7 @@ export interface Task {
 export const isQueued = ({ state }: Task): boolean =>
   state === "delayed" || state === "waiting" || state === "ready";
 
-/** Returns whether the task waits for other tasks of its workflow. */
+/** Returns whether the task waits for other tasks of its workflow, or for its parent. */
 export const isWaiting = ({ state, due, cause }: Task): boolean =>
   state === "delayed" && due === null && cause !== "hold";
 

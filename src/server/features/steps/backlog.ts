@@ -29,7 +29,7 @@ const itemKinds = [
   // What a task's own move has left to do.
   /** It has begun its cleanup, was canceled, or was purged before it finished. */
   "ended",
-  /** It has failed, perhaps through a child that has been retried since, or has had to keep such children waiting. */
+  /** It has failed, perhaps through a child that has been retried since, or can now answer such children. */
   "answer",
   /** It was retried: its children and parents must agree with it. */
   "align",
@@ -50,6 +50,9 @@ const itemKinds = [
   "abandon",
   /** The step no longer exists. */
   "release",
+  /** The answers to `retried`. They affect only a child that waits for one. */
+  "accept",
+  "refuse",
   // From a child to its step (children.ts).
   "created",
   "report",
@@ -62,8 +65,6 @@ const itemKinds = [
   "audit",
   /** A batch for which a step waits has a task that is held behind the step's own. */
   "deadlock",
-  /** From a step to its child, in answer to `retried`. An `abandon` that refuses the retry has preceded it. */
-  "resume",
 ] as const;
 
 /** The fields that a kind does not use are 0 or empty. */

@@ -7,6 +7,7 @@ import { stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.t
 import { retryBackoffMs } from "../../../engine/queue/backoff.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
 import { col } from "../../../engine/queue/state/block.ts";
+import { addToBacklog } from "./backlog.ts";
 import { changeFlags, type StepChange, type StepRetry, stepsHaveChanged } from "./change.ts";
 import { cancelChild, releaseStep } from "./children.ts";
 import { endingFlags, stepFlags } from "./column.ts";
@@ -130,6 +131,8 @@ function withTimeout({ state }: TaskSteps, { amount }: StepChange, step: StepEnt
 
 /** From now on the task's handler may have effects that need a cleanup. */
 function open(steps: TaskSteps, { flags }: StepChange): null {
+  if (steps.flags & stepFlags.isOutdated)
+    addToBacklog(steps.state, "answer", steps.block, steps.offset);
   steps.flags =
     (steps.flags & ~(stepFlags.hasFailureHook | stepFlags.isOutdated)) | stepFlags.isOpened;
   if (flags & changeFlags.hasSteps) steps.flags |= stepFlags.hasSteps;

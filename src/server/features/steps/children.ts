@@ -4,17 +4,11 @@
  */
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
 import { waitsForParent } from "../../../engine/queue/owners.ts";
-import { col, isFinished, type TaskPlace, taskState } from "../../../engine/queue/state/block.ts";
+import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { unwatchBatch, watchBatch } from "./batch-waits.ts";
-import {
-  isAboutToFail,
-  stepFlags,
-  stepFlagsOf,
-  stepWorkPrefixes,
-  suspendedFlags,
-} from "./column.ts";
+import { stepFlags, stepFlagsOf, stepWorkPrefixes, suspendedFlags } from "./column.ts";
 import type { StepDirectory } from "./directory.ts";
 import {
   type ChildLink,
@@ -34,7 +28,13 @@ import {
   withFlag,
 } from "./entry.ts";
 import { parseAddress, TaskSteps } from "./state.ts";
-import { failedOutcome, isCanceledByClient, sendToChild, updateRetention } from "./watchers.ts";
+import {
+  failedOutcome,
+  hasCreator,
+  isCanceledByClient,
+  sendToChild,
+  updateRetention,
+} from "./watchers.ts";
 
 /** Changes when a child that was pending has been created or refused. */
 export const createdChildrenTopic = "$children";
@@ -217,33 +217,59 @@ function restartHandler(steps: TaskSteps): void {
   if (stepFlagsOf(block, offset) & suspendedFlags) steps.resumeAt(0);
 }
 
-/** Retries a task that has failed through a child's step, unless that step is still failed. Returns whether it tries. */
-export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): boolean {
-  const { state, block, offset } = steps;
-  if (block.get(col.STATE, offset) !== taskState.failed) return false;
+/** Returns whether a task's failure has lost its cause, or would let its parent compensate beside a retried child. */
+function isHealed(steps: TaskSteps, reopened: StepEntry | null): boolean {
   // A handler that wraps the child's error names no cause.
   const wasSeen = reopened && reopened.flags & (entryFlags.isAwaited | entryFlags.isPinned);
   const cause = steps.find(withFlag(entryFlags.isCause)) ?? (wasSeen ? reopened : null);
-  const isHealed = cause?.state === entryState.waiting || cause?.state === entryState.completed;
-  if (cause?.kind !== entryKind.child || !isHealed) return false;
-  retryLater(state, steps);
-  return true;
+  const isReopened = cause?.state === entryState.waiting || cause?.state === entryState.completed;
+  if (cause?.kind === entryKind.child && isReopened) return true;
+  const owesAnswer = (step: StepEntry) => linkOf(step).owesAnswer;
+  return hasCreator(steps.state, steps) && steps.select(isWaitingChild).some(owesAnswer);
 }
 
-/** The guards of a retry need a prefetch, so it has a follow-up of its own. That also answers the children. */
-export function retryLater(state: State, task: TaskPlace): void {
-  state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, task));
+/** Retries a failed task that has been healed, and then answers its children. */
+export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): void {
+  const { state, block, offset } = steps;
+  // The guards of a retry need a prefetch, so it has a follow-up of its own.
+  if (block.get(col.STATE, offset) === taskState.failed && isHealed(steps, reopened))
+    state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
+  else answerChildren(steps);
 }
 
-/** Returns whether the task's own parent may yet act on its failure, so that its retried children must wait. */
-export function defersAnswers({ block, offset }: TaskPlace): boolean {
-  return waitsForParent(block, offset) || isAboutToFail(stepFlagsOf(block, offset));
+/**
+ * Returns whether the task's own parent may yet act on a failure, so that its retried children must wait. An
+ * outdated handler can still fail with what it has seen.
+ */
+function defersAnswers(steps: TaskSteps): boolean {
+  const { state, block, offset, flags } = steps;
+  if (waitsForParent(block, offset)) return true;
+  return (flags & stepFlags.isOutdated) !== 0 && hasCreator(state, steps);
 }
 
-/** Lets the children run that were retried while the task could not answer. */
+/** Answers the retry of a step's child, unless the step has failed again, or has sent `abandon`. */
+function answer(steps: TaskSteps, step: StepEntry): void {
+  const { state, block, offset, flags } = steps;
+  linkOf(step).owesAnswer = false;
+  if (step.flags & entryFlags.isProvisional) return;
+  const current = block.get(col.STATE, offset);
+  const hasEnded = isFinished(current) && current !== taskState.completed;
+  const isWanted = step.flags & entryFlags.isCleanup && (flags & stepFlags.isAbandoned) === 0;
+  // The task's own parent can act on its end at any time.
+  const isUnsafe = hasEnded && !isWanted && hasCreator(state, steps);
+  sendToChild(steps, step, step.state !== entryState.waiting || isUnsafe ? "refuse" : "accept");
+}
+
+/** Gives the answers that a task owes, if it can. */
 export function answerChildren(steps: TaskSteps): void {
-  if (defersAnswers(steps)) return;
-  for (const step of steps.select(isWaitingChild)) sendToChild(steps, step, "resume");
+  const isChild = ofKind(entryKind.child);
+  if (defersAnswers(steps) || !steps.select(isChild).some((step) => linkOf(step).owesAnswer))
+    return;
+  steps.update(isChild, (step) => {
+    if (linkOf(step).owesAnswer) answer(steps, step);
+    return true;
+  });
+  steps.commit();
 }
 
 /** Processes an item from a child to its step. Returns the work that it took. */
@@ -263,8 +289,10 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
     link.isPending = false;
     if (kind === "created") recordCreation(steps, step, item);
     else if (kind === "report") recordReport(steps, step, item);
-    else if (kind === "retried") found.isRestarted = recordRetry(steps, step, item);
-    else found.isRestarted = recordMissing(steps, step, item);
+    else if (kind === "retried") {
+      found.isRestarted = recordRetry(steps, step, item);
+      link.owesAnswer = link.id === "";
+    } else found.isRestarted = recordMissing(steps, step, item);
     return kind !== "missing" || !found.isRestarted;
   });
   if (!steps || !found.step) {
@@ -273,12 +301,10 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
   }
   if (found.isRestarted) restartHandler(steps);
   else steps.commit();
-  if (kind === "retried") {
-    const isWaiting = found.step.state === entryState.waiting;
-    const isHealing = isWaiting && healParent(steps, found.isRestarted ? found.step : null);
-    if (!isWaiting || !(isHealing || defersAnswers(steps)))
-      sendToChild(steps, found.step, "resume");
-  }
   if (item.retainMs > 0) updateRetention(steps);
-  return steps.work;
+  if (kind !== "retried") return steps.work;
+  // The commit may have moved the task, which changes its flags.
+  const current = new TaskSteps(state, steps.block, steps.offset);
+  healParent(current, found.isRestarted ? found.step : null);
+  return steps.work + current.work;
 }

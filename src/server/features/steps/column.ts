@@ -75,11 +75,6 @@ export function withoutEnding(flags: number): number {
   return (flags % reasonUnit) & ~cleared;
 }
 
-/** Returns whether the handler has thrown, so that the task fails without a cleanup when it is settled. */
-export function isAboutToFail(flags: number): boolean {
-  return (flags & (stepFlags.isUnwound | endingFlags)) === stepFlags.isUnwound;
-}
-
 export function endingOf(flags: number): "canceled" | "failed" | null {
   if (flags & stepFlags.endsCanceled) return "canceled";
   return flags & stepFlags.endsFailed ? "failed" : null;

@@ -100,7 +100,8 @@ function processItem(state: State, item: BacklogItem): number {
     case "cancel":
     case "abandon":
     case "release":
-    case "resume":
+    case "accept":
+    case "refuse":
       return receiveFromParent(state, item);
     case "created":
     case "report":
@@ -128,9 +129,8 @@ function continueMove(state: State, item: BacklogItem): number {
   }
   const steps = new TaskSteps(state, task.block, task.offset);
   if (endsBatchWait) recordBatchOutcome(steps, item);
-  else if (kind === "answer") {
-    if (!healParent(steps)) answerChildren(steps);
-  } else if (kind === "repair") repair(steps);
+  else if (kind === "answer") healParent(steps);
+  else if (kind === "repair") repair(steps);
   else {
     if (kind === "wake") endFirstSleep(state, steps, item);
     else if (kind === "align" || kind === "realign") {

@@ -91,6 +91,8 @@ export interface ChildLink {
   id: string;
   /** Whether the child's shard has yet to confirm that it exists. */
   isPending: boolean;
+  /** Whether the child was retried, and the step has yet to accept or refuse that. */
+  owesAnswer: boolean;
   cancelReason: number;
   /** The number of outcomes that the child has reported. */
   reports: number;
@@ -103,6 +105,7 @@ export interface ChildLink {
 const linkCodec = recordOf<ChildLink>({
   id: field.latin1,
   isPending: field.bool,
+  owesAnswer: field.bool,
   cancelReason: field.u8,
   reports: field.varint,
   timeoutMs: field.varint,
@@ -112,6 +115,7 @@ const linkCodec = recordOf<ChildLink>({
 const newLink = (): ChildLink => ({
   id: "",
   isPending: false,
+  owesAnswer: false,
   cancelReason: cancelReasons.none,
   reports: 0,
   timeoutMs: 0,

@@ -1,6 +1,7 @@
 /** How the moves of a task affect its steps, and what clients see of them. */
 
 import type { Attachments, AttachmentView } from "../../../engine/queue/attachments.ts";
+import { waitsForParent } from "../../../engine/queue/owners.ts";
 import {
   col,
   isFinished,
@@ -12,11 +13,9 @@ import {
 import type { State } from "../../../engine/queue/state/state.ts";
 import { remoteLinksKey } from "./audit.ts";
 import { addToBacklog } from "./backlog.ts";
-import { defersAnswers, retryLater } from "./children.ts";
 import {
   endingFlags,
   endingOf,
-  isAboutToFail,
   reasonUnit,
   setStepColumns,
   stepDirectoryKey,
@@ -157,10 +156,7 @@ function informRelatives(state: State, block: TaskBlock, offset: number, from: n
   if (isRetry) addToBacklog(state, "align", block, offset);
   else if (isEnd && (to === taskState.canceled || to === taskState.removed))
     addToBacklog(state, "ended", block, offset);
-  // The retry of a child has overtaken the failure, and would have restarted the handler a moment earlier.
-  if (to === taskState.failed && flags & stepFlags.isOutdated && isAboutToFail(flags))
-    retryLater(state, { block, offset });
-  else if (to === taskState.failed || defersAnswers({ block, offset }))
+  if (to === taskState.failed || flags & stepFlags.isOutdated || waitsForParent(block, offset))
     addToBacklog(state, "answer", block, offset);
 }
 

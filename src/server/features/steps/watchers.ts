@@ -6,7 +6,7 @@
  * A watcher counts the outcomes that it has reported, and a `watch` says how many its step has seen. A child
  * is retried only if these agree, so it runs once even if an operator retries it at the same time.
  *
- * A retried child stays delayed until the step that has created it answers (`resume`), because that may already
+ * A retried child stays delayed until the step that has created it answers, because that may already
  * have acted on the failure. A parent that is retried in turn answers only when its own parent has.
  */
 
@@ -224,7 +224,7 @@ const sendWork = 512;
 export function sendToChild(
   steps: StepDirectory,
   { subject: taskId, child }: StepEntry,
-  kind: "watch" | "cancel" | "abandon" | "release" | "resume",
+  kind: "watch" | "cancel" | "abandon" | "release" | "accept" | "refuse",
 ): void {
   if (child === null || taskId === "") return;
   const { state } = steps;
@@ -454,13 +454,17 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
   steps.commit();
 }
 
-/** Lets a retried child run, unless the item answers an earlier retry. */
-function resume(steps: TaskSteps, { kind, linkId, taskId, reports }: BacklogItem): void {
+/** Ends the wait of a retried child, unless the item answers an earlier retry. */
+function receiveAnswer(steps: TaskSteps, item: BacklogItem): void {
   const { state, block, offset } = steps;
+  const { kind, linkId, taskId, reports } = item;
   if (linkId !== taskId || !waitsForParent(block, offset)) return;
-  if (kind === "resume" && reports < (steps.find(watcherOf(linkId)) as StepEntry).count) return;
-  steps.work += moveWork;
-  moveTask(state, operations.resume, block, offset, taskState.ready);
+  if (reports < (steps.find(watcherOf(linkId))?.count ?? 0)) return;
+  if (kind === "refuse") cancel(steps, { ...item, kind: "abandon" });
+  else {
+    steps.work += moveWork;
+    moveTask(state, operations.resume, block, offset, taskState.ready);
+  }
 }
 
 function release(steps: TaskSteps, item: BacklogItem): void {
@@ -469,7 +473,7 @@ function release(steps: TaskSteps, item: BacklogItem): void {
   if (!steps.some(isWatcher)) steps.flags &= ~stepFlags.isWatched;
   steps.commit();
   updateRetention(steps);
-  resume(steps, item);
+  receiveAnswer(steps, item);
 }
 
 /** Processes an item from a step to its child. Returns the work that it took. */
@@ -482,7 +486,7 @@ export function receiveFromParent(state: State, item: BacklogItem): number {
     else sendItem(state, { kind: "missing", taskId: senderId, senderId: taskId, linkId });
   } else if (steps?.some(watcherOf(linkId))) {
     if (kind === "release") release(steps, item);
-    else if (kind === "resume") resume(steps, item);
+    else if (kind === "accept" || kind === "refuse") receiveAnswer(steps, item);
     else cancel(steps, item);
   }
   return steps?.work ?? 0;
