@@ -242,8 +242,10 @@ export function answerRetries(model: Model): boolean {
     hasChanged = true;
     const hasEnded = parent && isFinished(parent) && parent.state !== "completed";
     const isUnsafe = hasEnded && parentOf(model, parent) && (!step?.cleanup || parent.isAbandoned);
-    if (step && (!isPending(step) || isUnsafe)) abandon(model, step);
-    else model.enqueue(child, "retryAccepted");
+    if (parent && step && (isPending(step) ? isUnsafe : step.state !== "completed")) {
+      if (isPending(step) && isEnded(parent, step)) step.cancelReason ??= "parent";
+      abandon(model, step);
+    } else model.enqueue(child, "retryAccepted");
   }
   return hasChanged;
 }

@@ -247,17 +247,25 @@ function defersAnswers(steps: TaskSteps): boolean {
   return (flags & stepFlags.isOutdated) !== 0 && hasCreator(state, steps);
 }
 
+/** Returns whether the work of a waiting step could be compensated at any time, because its task has ended. */
+function isOrphaned(steps: TaskSteps, step: StepEntry): boolean {
+  const current = steps.block.get(col.STATE, steps.offset);
+  if (!isFinished(current) || current === taskState.completed) return false;
+  if (step.flags & entryFlags.isCleanup && (steps.flags & stepFlags.isAbandoned) === 0)
+    return false;
+  return hasCreator(steps.state, steps);
+}
+
 /** Answers the retry of a step's child, unless the step has failed again, or has sent `abandon`. */
 function answer(steps: TaskSteps, step: StepEntry): void {
-  const { state, block, offset, flags } = steps;
-  linkOf(step).owesAnswer = false;
+  const link = linkOf(step);
+  link.owesAnswer = false;
   if (step.flags & entryFlags.isProvisional) return;
-  const current = block.get(col.STATE, offset);
-  const hasEnded = isFinished(current) && current !== taskState.completed;
-  const isWanted = step.flags & entryFlags.isCleanup && (flags & stepFlags.isAbandoned) === 0;
-  // The task's own parent can act on its end at any time.
-  const isUnsafe = hasEnded && !isWanted && hasCreator(state, steps);
-  sendToChild(steps, step, step.state !== entryState.waiting || isUnsafe ? "refuse" : "accept");
+  const isWaiting = step.state === entryState.waiting;
+  const isRefused = isWaiting ? isOrphaned(steps, step) : step.state !== entryState.completed;
+  // A retry of the task that crosses the refusal then revives the child.
+  if (isRefused && isWaiting && isEnded(steps, step)) link.cancelReason ||= cancelReasons.parent;
+  sendToChild(steps, step, isRefused ? "refuse" : "accept");
 }
 
 /** Gives the answers that a task owes, if it can. */

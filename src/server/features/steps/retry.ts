@@ -286,7 +286,8 @@ function retryFromStep(state: State, task: TaskPlace, options: RetryOptions): Qu
   const isUndone = options.isCompensated && mayBeUndone(stored, dropped);
   const keptKeys = keptKeysOf(stored, dropped);
   const { isForced } = options;
-  const overrides = { isForced, isDeferred: !isForced && hasCreator(state, task) };
+  const waits = !isForced && current !== taskState.completed && hasCreator(state, task);
+  const overrides = { isForced, isDeferred: waits };
   const rejection = isFinished(current) ? retryKeepingSteps(state, task, overrides) : null;
   if (rejection) return rejection;
   if (isFinished(current)) notifyParents(state, task, "retried");

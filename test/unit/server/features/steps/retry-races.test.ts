@@ -188,6 +188,46 @@ describe("a retry in another shard than an ancestor", () => {
     assert.equal(await tree.states(leaf), "ready");
   });
 
+  test("below a canceled task runs if it crosses the retry of that task", async () => {
+    const tree = await TreeNode.start(4);
+    const [, middle, leaf] = await tree.generations();
+    await tree.node.change("cancel", middle.id);
+    tree.cutOff = { to: leaf };
+    await tree.retry(leaf);
+    await tree.settle();
+    await tree.retry(middle.id);
+    tree.cutOff = {};
+    assert.equal(await tree.states(middle.id, leaf), "ready ready");
+  });
+
+  test("of a compensation runs below a canceled task", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    await tree.family();
+    await tree.settle();
+    const middle = await node.claim("kids");
+    const task = { queue: "leaves", payload: 1 };
+    const { childId } = (await node.op(middle, "invoke", "kid", { task, cleanup: true })).step;
+    await node.finish(await node.claim("leaves"), failure);
+    await node.change("cancel", middle.id);
+    await tree.retry(childId);
+    assert.equal(await tree.states(childId), "ready");
+  });
+
+  test("from a step repeats a completed child, also after that has failed", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const [, child] = await tree.family();
+    await tree.settle();
+    const lease = await node.claim("kids");
+    await node.op(lease, "save", "charge");
+    await node.finish(lease);
+    await tree.retry(child, { fromStep: "charge", repeat: true });
+    await node.finish(await node.claim("kids"), failure);
+    await tree.retry(child);
+    assert.equal(await tree.states(child), "ready");
+  });
+
   test("does not wait if it is forced", async () => {
     const [tree, , middle, leaf] = await cutOffRoot();
     await tree.retry(middle, { force: true });
