@@ -103,6 +103,8 @@ export class Settler {
     const error = await request.then(() => null, asQuorumQError);
     if (this.settling.get(held.task.id) !== held) return;
     if (error === null || isLeaseGone(error)) held.settlement = { kind: "abandon", hasLeft: true };
+    // A retry has changed the steps, so the handler starts again without using an attempt.
+    else if (error.code === "precondition_failed") held.settlement = { kind: "abandon" };
     else {
       held.settlement = settlementOfError(error);
       held.outcome = error;

@@ -51,6 +51,18 @@ test("a suspension that is rejected fails the attempt", async (t) => {
   assert.equal((await handle.get()).error, "permission_denied");
 });
 
+test("a suspension that a retry has overtaken uses no attempt", async (t) => {
+  let suspensions = 0;
+  const intercept: Setup["intercept"] = async (items, forward) =>
+    items[0]?.op === "suspend" && suspensions++ === 0
+      ? itemError(items, "precondition_failed")
+      : forward();
+  const { drain, handle } = await startTask(t, ({ step }) => step.sleep("a", "9s"), { intercept });
+  await drain();
+  const { state, attempts, error } = await handle.get();
+  assert.deepEqual([state, attempts, error], ["waiting", 0, undefined]);
+});
+
 test("a task that is delivered again before its suspension is confirmed runs again", async (t) => {
   const [response, restarted] = [gate(), gate()];
   let signal = async (): Promise<unknown> => undefined;
