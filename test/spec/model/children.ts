@@ -193,21 +193,24 @@ export function retryChildren(model: Model, parent: Task): void {
 }
 
 /** Returns whether a task has failed through the step of a child, and that step is no longer failed. */
-export function isHealed(model: Model, task: Task, reopened?: TaskStep): boolean {
-  const seen = reopened?.wasAwaited || reopened?.pinned ? reopened : undefined;
-  const cause = stepsOf(task).steps.find(({ isCause }) => isCause) ?? seen;
+export function isHealed(model: Model, task: Task): boolean {
+  if (task.state !== "failed") return false;
+  const { steps } = stepsOf(task);
+  const retried = steps.filter((step) => step.owesAnswer && isPending(step));
+  const seen = retried.find(({ wasAwaited, pinned }) => wasAwaited || pinned);
+  const cause = steps.find(({ isCause }) => isCause) ?? seen;
   const isReopened = cause?.state === "waiting" || cause?.state === "completed";
   // Otherwise the task's own parent could compensate beside the retried child.
-  const mustRun =
-    parentOf(model, task) !== undefined &&
-    stepsOf(task).steps.some((step) => step.owesAnswer && isPending(step));
-  return task.state === "failed" && (mustRun || (cause?.kind === "child" && isReopened));
+  const mustRun = retried.length > 0 && parentOf(model, task) !== undefined;
+  return mustRun || (cause?.kind === "child" && isReopened);
 }
 
-export function heal(model: Model, task: Task, reopened?: TaskStep): void {
-  later(model, () => {
-    if (isHealed(model, task, reopened)) rerun(model, [task]);
-  });
+export function heal(model: Model, task: Task): void {
+  const retry = () => {
+    if (isHealed(model, task) && rerun(model, [task]) === 0) stepsOf(task).vetoedIn = model.step;
+  };
+  // Its parent's `abandon` comes first if that is in the same shard.
+  later(model, model.shown(task)?.state === "failed" ? () => later(model, retry) : retry);
 }
 
 /** Lets the step of a child that was retried wait again, unless its parent has acted on the failure. */
@@ -221,28 +224,31 @@ export function reopenInParent(model: Model, child: Task): void {
     if (refuses(parent, step) && !isFinished(parent)) return abandon(model, step);
     reopen(model, step);
     restartHandler(model, parent);
-    heal(model, parent, step);
+    heal(model, parent);
   });
 }
 
 const waitsForParent = (task: Task) => task.origin === "child" && isWaiting(task);
+
+/** Returns whether the work of a retried child has been compensated, or could be at any time. */
+function isUnwanted(model: Model, parent: Task, step: TaskStep): boolean {
+  if (!isPending(step)) return step.state !== "completed";
+  if (step.precedesCleanup) return true;
+  if (!isFinished(parent) || parent.state === "completed") return false;
+  if (step.cleanup) return parent.isAbandoned === true;
+  return stepsOf(parent).vetoedIn === model.step || parentOf(model, parent) !== undefined;
+}
 
 /** Accepts or refuses the retries of children whose parents can tell. Returns whether a task has changed. */
 export function answerRetries(model: Model): boolean {
   let hasChanged = false;
   for (const child of model.tasks) {
     const [parent, step] = parentOf(model, child) ?? [];
-    if (
-      parent &&
-      (waitsForParent(parent) || (stepsOf(parent).isOutdated && parentOf(model, parent)))
-    )
-      continue;
+    if (parent && (waitsForParent(parent) || stepsOf(parent).isOutdated)) continue;
     if (step) step.owesAnswer = false;
     if (!waitsForParent(child)) continue;
     hasChanged = true;
-    const hasEnded = parent && isFinished(parent) && parent.state !== "completed";
-    const isUnsafe = hasEnded && parentOf(model, parent) && (!step?.cleanup || parent.isAbandoned);
-    if (parent && step && (isPending(step) ? isUnsafe : step.state !== "completed")) {
+    if (parent && step && isUnwanted(model, parent, step)) {
       if (isPending(step) && isEnded(parent, step)) step.cancelReason ??= "parent";
       abandon(model, step);
     } else model.enqueue(child, "retryAccepted");

@@ -123,6 +123,8 @@ class TaskSteps {
   repeatedIn = -1;
   /** Whether the task's next retry does not wait for its parent. */
   startsAtOnce = false;
+  /** The `Model.step` in which it was healed, but could not run again. */
+  vetoedIn = -1;
   hasFailureHook = false;
   /** Whether the handler has sent `finish` under this lease, or in the attempt that began the cleanup. */
   isUnwound = false;

@@ -137,10 +137,10 @@ function finishChildStep(steps: TaskSteps, step: StepEntry, report: BacklogItem)
   const error = hasTimedOut ? "TIMED_OUT" : fits ? null : "RESULT_TOO_LARGE";
   steps.setValue(step, error === null ? report.value : failedOutcome(childState, error).value);
   // A retry must not revive a child that the handler has canceled itself, or may have compensated.
-  const isUnwanted =
+  const isFinal =
     link.cancelReason === cancelReasons.handler ||
     (step.state === entryState.failed && step.flags & entryFlags.precedesCleanup);
-  if (isUnwanted || (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed)) {
+  if (isFinal || (steps.refuses(step.flags) && steps.flags & stepFlags.isEndConfirmed)) {
     step.flags &= ~entryFlags.isProvisional;
     sendToChild(steps, step, "abandon");
   } else if (isBarred(steps, step)) sendToChild(steps, step, "abandon");
@@ -173,6 +173,7 @@ function recordCreation(steps: TaskSteps, step: StepEntry, { senderId }: Backlog
 /** Lets the failed step of a child that runs again wait again. Returns whether it does. */
 function recordRetry(steps: TaskSteps, step: StepEntry, { reports }: BacklogItem): boolean {
   const link = linkOf(step);
+  link.owesAnswer = true;
   // A restore may have lost the report.
   link.reports = Math.max(link.reports, reports);
   // After a final failure, the child runs only if an operator has forced it, or until `abandon` arrives.
@@ -217,64 +218,61 @@ function restartHandler(steps: TaskSteps): void {
   if (stepFlagsOf(block, offset) & suspendedFlags) steps.resumeAt(0);
 }
 
+const owesAnswer = (step: StepEntry) => linkOf(step).owesAnswer;
+
 /** Returns whether a task's failure has lost its cause, or would let its parent compensate beside a retried child. */
-function isHealed(steps: TaskSteps, reopened: StepEntry | null): boolean {
-  // A handler that wraps the child's error names no cause.
-  const wasSeen = reopened && reopened.flags & (entryFlags.isAwaited | entryFlags.isPinned);
-  const cause = steps.find(withFlag(entryFlags.isCause)) ?? (wasSeen ? reopened : null);
+function isHealed(steps: TaskSteps): boolean {
+  const cause = steps.find(withFlag(entryFlags.isCause));
   const isReopened = cause?.state === entryState.waiting || cause?.state === entryState.completed;
   if (cause?.kind === entryKind.child && isReopened) return true;
-  const owesAnswer = (step: StepEntry) => linkOf(step).owesAnswer;
-  return hasCreator(steps.state, steps) && steps.select(isWaitingChild).some(owesAnswer);
+  const retried = steps.select(isWaitingChild).filter(owesAnswer);
+  // A handler that wraps the child's error names no cause.
+  const wasSeen = ({ flags }: StepEntry) => flags & (entryFlags.isAwaited | entryFlags.isPinned);
+  if (cause === null && retried.some(wasSeen)) return true;
+  return retried.length > 0 && hasCreator(steps.state, steps);
 }
 
 /** Retries a failed task that has been healed, and then answers its children. */
-export function healParent(steps: TaskSteps, reopened: StepEntry | null = null): void {
+export function healParent(steps: TaskSteps): void {
   const { state, block, offset } = steps;
   // The guards of a retry need a prefetch, so it has a follow-up of its own.
-  if (block.get(col.STATE, offset) === taskState.failed && isHealed(steps, reopened))
+  if (block.get(col.STATE, offset) === taskState.failed && isHealed(steps))
     state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
   else answerChildren(steps);
 }
 
-/**
- * Returns whether the task's own parent may yet act on a failure, so that its retried children must wait. An
- * outdated handler can still fail with what it has seen.
- */
-function defersAnswers(steps: TaskSteps): boolean {
-  const { state, block, offset, flags } = steps;
-  if (waitsForParent(block, offset)) return true;
-  return (flags & stepFlags.isOutdated) !== 0 && hasCreator(state, steps);
-}
-
-/** Returns whether the work of a waiting step could be compensated at any time, because its task has ended. */
-function isOrphaned(steps: TaskSteps, step: StepEntry): boolean {
+/** Returns whether the work of a retried child has been compensated, or could be at any time. */
+function isUnwanted(steps: TaskSteps, step: StepEntry, isVetoed: boolean): boolean {
+  if (step.state !== entryState.waiting) return step.state !== entryState.completed;
+  if (step.flags & entryFlags.precedesCleanup) return true;
   const current = steps.block.get(col.STATE, steps.offset);
   if (!isFinished(current) || current === taskState.completed) return false;
-  if (step.flags & entryFlags.isCleanup && (steps.flags & stepFlags.isAbandoned) === 0)
-    return false;
-  return hasCreator(steps.state, steps);
+  if (step.flags & entryFlags.isCleanup) return (steps.flags & stepFlags.isAbandoned) !== 0;
+  return isVetoed || hasCreator(steps.state, steps);
 }
 
 /** Answers the retry of a step's child, unless the step has failed again, or has sent `abandon`. */
-function answer(steps: TaskSteps, step: StepEntry): void {
+function answer(steps: TaskSteps, step: StepEntry, isVetoed: boolean): void {
   const link = linkOf(step);
   link.owesAnswer = false;
-  if (step.flags & entryFlags.isProvisional) return;
-  const isWaiting = step.state === entryState.waiting;
-  const isRefused = isWaiting ? isOrphaned(steps, step) : step.state !== entryState.completed;
+  if (link.id !== "" || step.flags & entryFlags.isProvisional) return;
+  const isRefused = isUnwanted(steps, step, isVetoed);
   // A retry of the task that crosses the refusal then revives the child.
-  if (isRefused && isWaiting && isEnded(steps, step)) link.cancelReason ||= cancelReasons.parent;
+  if (isRefused && step.state === entryState.waiting && isEnded(steps, step))
+    link.cancelReason ||= cancelReasons.parent;
   sendToChild(steps, step, isRefused ? "refuse" : "accept");
 }
 
-/** Gives the answers that a task owes, if it can. */
-export function answerChildren(steps: TaskSteps): void {
+/**
+ * Gives the answers that a task owes, unless it waits for one itself, or its handler may still act on what it has seen.
+ * @param isVetoed - whether the task was healed, but cannot run again
+ */
+export function answerChildren(steps: TaskSteps, isVetoed = false): void {
+  if (waitsForParent(steps.block, steps.offset) || steps.flags & stepFlags.isOutdated) return;
   const isChild = ofKind(entryKind.child);
-  if (defersAnswers(steps) || !steps.select(isChild).some((step) => linkOf(step).owesAnswer))
-    return;
+  if (!steps.select(isChild).some(owesAnswer)) return;
   steps.update(isChild, (step) => {
-    if (linkOf(step).owesAnswer) answer(steps, step);
+    if (owesAnswer(step)) answer(steps, step, isVetoed);
     return true;
   });
   steps.commit();
@@ -297,10 +295,8 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
     link.isPending = false;
     if (kind === "created") recordCreation(steps, step, item);
     else if (kind === "report") recordReport(steps, step, item);
-    else if (kind === "retried") {
-      found.isRestarted = recordRetry(steps, step, item);
-      link.owesAnswer = link.id === "";
-    } else found.isRestarted = recordMissing(steps, step, item);
+    else if (kind === "retried") found.isRestarted = recordRetry(steps, step, item);
+    else found.isRestarted = recordMissing(steps, step, item);
     return kind !== "missing" || !found.isRestarted;
   });
   if (!steps || !found.step) {
@@ -313,6 +309,6 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
   if (kind !== "retried") return steps.work;
   // The commit may have moved the task, which changes its flags.
   const current = new TaskSteps(state, steps.block, steps.offset);
-  healParent(current, found.isRestarted ? found.step : null);
+  healParent(current);
   return steps.work + current.work;
 }

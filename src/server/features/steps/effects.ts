@@ -72,9 +72,9 @@ function failedTasks(state: State, id: string) {
 }
 
 function retryHealed(state: State, id: string): void {
-  retryTasks(state, failedTasks(state, id));
+  const [refused] = retryTasks(state, failedTasks(state, id));
   const task = loadTask(state, parseAddress(id));
-  if (task) answerChildren(new TaskSteps(state, task.block, task.offset));
+  if (task) answerChildren(new TaskSteps(state, task.block, task.offset), refused === 1);
 }
 
 /** Processes the backlog or, with the id of a parent that has been healed, retries that. */

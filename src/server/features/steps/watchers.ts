@@ -43,7 +43,7 @@ import {
 } from "../../../engine/queue/state/task-record.ts";
 import { moveTask, operations, retryTasks, Transition } from "../../../engine/queue/transition.ts";
 import { indexLink } from "./audit.ts";
-import { addToBacklog, type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
+import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { stepFlags, stepFlagsOf, stepNumberOf } from "./column.ts";
 import { StepDirectory } from "./directory.ts";
 import {
@@ -473,8 +473,6 @@ function release(steps: TaskSteps, item: BacklogItem): void {
   if (!steps.some(isWatcher)) steps.flags &= ~stepFlags.isWatched;
   steps.commit();
   updateRetention(steps);
-  if (steps.flags & stepFlags.isOutdated)
-    addToBacklog(steps.state, "answer", steps.block, steps.offset);
   receiveAnswer(steps, item);
 }
 

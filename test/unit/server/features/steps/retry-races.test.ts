@@ -63,6 +63,8 @@ describe("a retry in another shard than an ancestor", () => {
           assert.equal(await tree.states(...ids), "delayed delayed");
           await tree.announceRestore(root.id);
         }
+        await tree.settle();
+        await tree.node.op(root, "open");
         assert.equal(await tree.states(...ids), expected);
       });
     }
@@ -78,7 +80,8 @@ describe("a retry in another shard than an ancestor", () => {
 
   test("does not take the answer to an earlier retry for its own", async () => {
     const tree = await TreeNode.start(4);
-    const [, child] = await tree.familyWithCleanup();
+    const [, child] = await tree.failedFamily();
+    await tree.settle();
     tree.cutOff = { to: child };
     await tree.retry(child);
     await tree.settle();
@@ -226,6 +229,47 @@ describe("a retry in another shard than an ancestor", () => {
     await node.finish(await node.claim("kids"), failure);
     await tree.retry(child);
     assert.equal(await tree.states(child), "ready");
+  });
+
+  test("does not start a child whose parent then fails into its hook with the former error", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const [, child] = await tree.family();
+    await tree.settle();
+    await node.finish(await node.claim("kids"), failure);
+    await tree.settle();
+    const lease = await node.claim("roots");
+    await node.op(lease, "open", undefined, { failureHook: true });
+    await tree.retry(child);
+    assert.equal(await tree.states(child), "delayed");
+    await node.op(lease, "finish", "kid", { outcome: "threw" });
+    await node.finish(lease, failure);
+    assert.equal(await tree.states(child), "canceled");
+  });
+
+  test("does not start a child whose parent then begins a cleanup step", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const [, middle, leaf] = await tree.generations();
+    await tree.retry(leaf);
+    await tree.settle();
+    await node.op(middle, "save", "refund", { cleanup: true });
+    await node.finish(middle);
+    assert.equal(await tree.states(leaf), "canceled");
+  });
+
+  test("does not start a child whose parent has lost its unique key to a successor", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const unique = { ...roots, uniqueKey: "u" };
+    const lease = await node.lease(unique);
+    const child = await node.invoke(lease);
+    await node.suspend(lease, "kid");
+    await node.finish(await node.claim("kids"), failure);
+    await tree.rethrow();
+    await node.create(unique);
+    await tree.retry(child);
+    assert.equal(await tree.states(lease.id, child), "failed canceled");
   });
 
   test("does not wait if it is forced", async () => {

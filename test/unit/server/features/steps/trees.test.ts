@@ -292,6 +292,7 @@ for (const shards of [1, 4]) {
         tree.deliveries = "hold";
         await tree.retry(child);
         const { code } = await tree.confirm(lease);
+        await node.must("POST /tasks/:id/abandon", lease.id, { leaseToken: lease.leaseToken });
         assert.equal(await tree.states(child), code === undefined ? "canceled" : "ready");
       },
     );
