@@ -10,7 +10,15 @@ import {
   type TaskFields,
   toMs,
 } from "./task.ts";
-import { finishStep, isPending, parentOf, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
+import {
+  finishStep,
+  hasFailed,
+  isPending,
+  parentOf,
+  refuses,
+  stepsOf,
+  type TaskStep,
+} from "./task-steps.ts";
 
 /** What follows from a request once it has moved all the tasks that it names. */
 const effects = new WeakMap<Model, (() => void)[]>();
@@ -139,9 +147,12 @@ function isRevivable(model: Model, child: Task): boolean {
 
 export function reportToParent(model: Model, child: Task): void {
   const [parent, step] = parentOf(model, child) ?? [];
-  if (!parent || !step || !isPending(step)) return;
+  if (!parent || !step) return;
+  // A forced child has ended again.
+  if (hasFailed(step) && !step.provisional) later(model, () => abandon(model, step));
+  if (!isPending(step)) return;
   if (isRevivable(model, child) && step.cancelReason === "parent" && !isEnded(parent, step)) {
-    step.cancelReason = undefined;
+    Object.assign(step, { cancelReason: undefined, precedesCleanup: false });
     retryChildren(model, parent);
   } else finishWithChild(model, parent, step, child);
 }

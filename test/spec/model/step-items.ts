@@ -213,7 +213,7 @@ function load({ task, response: { steps: shown = [], ending: seen } }: ItemCall)
 }
 
 function open(call: ItemCall): Expected {
-  const { task, item } = call;
+  const { model, task, item, response } = call;
   Object.assign(stepsOf(task), { isOpened: true, hasFailureHook: item.failureHook === true });
   Object.assign(stepsOf(task), { isOutdated: false, changedByChildIn: -1 });
   if (task.ending) task.ending.canFail = true;
@@ -221,6 +221,10 @@ function open(call: ItemCall): Expected {
     stepsOf(task).isWorking = true;
     for (const step of stepsOf(task).steps) step.isCause = false;
   }
+  // The task now answers its retried children. One in the same shard has ended by the response if it is refused.
+  const hasEnded = ({ name, state }: ShownStep) =>
+    state !== "waiting" && stepsOf(task).named(name)?.owesAnswer;
+  if (response.steps?.some(hasEnded)) model.update();
   return load(call);
 }
 

@@ -150,7 +150,12 @@ function recordReport(steps: TaskSteps, step: StepEntry, item: BacklogItem): voi
   const link = linkOf(step);
   if (item.reports <= link.reports) return;
   link.reports = item.reports;
-  if (step.state !== entryState.waiting) return;
+  if (step.state !== entryState.waiting) {
+    // A forced child has ended again.
+    if (step.state !== entryState.completed && (step.flags & entryFlags.isProvisional) === 0)
+      sendToChild(steps, step, "abandon");
+    return;
+  }
   const isByParent =
     item.childState === taskState.canceled &&
     link.cancelReason === cancelReasons.parent &&
@@ -158,6 +163,7 @@ function recordReport(steps: TaskSteps, step: StepEntry, item: BacklogItem): voi
   if (isByParent && !isEnded(steps, step)) {
     // The parent was retried while the child was still ending.
     link.cancelReason = cancelReasons.none;
+    step.flags &= ~entryFlags.precedesCleanup;
     sendToChild(steps, step, "watch");
   } else finishChildStep(steps, step, item);
 }
@@ -233,12 +239,12 @@ function isHealed(steps: TaskSteps): boolean {
 }
 
 /** Retries a failed task that has been healed, and then answers its children. */
-export function healParent(steps: TaskSteps): void {
+export function healParent(steps: TaskSteps, isChild?: EntryTest): void {
   const { state, block, offset } = steps;
   // The guards of a retry need a prefetch, so it has a follow-up of its own.
   if (block.get(col.STATE, offset) === taskState.failed && isHealed(steps))
     state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
-  else answerChildren(steps);
+  else answerChildren(steps, false, isChild);
 }
 
 /** Returns whether the work of a retried child has been compensated, or could be at any time. */
@@ -266,10 +272,14 @@ function answer(steps: TaskSteps, step: StepEntry, isVetoed: boolean): void {
 /**
  * Gives the answers that a task owes, unless it waits for one itself, or its handler may still act on what it has seen.
  * @param isVetoed - whether the task was healed, but cannot run again
+ * @param isChild - selects the steps, if only some can owe an answer
  */
-export function answerChildren(steps: TaskSteps, isVetoed = false): void {
+export function answerChildren(
+  steps: TaskSteps,
+  isVetoed = false,
+  isChild = ofKind(entryKind.child),
+): void {
   if (waitsForParent(steps.block, steps.offset) || steps.flags & stepFlags.isOutdated) return;
-  const isChild = ofKind(entryKind.child);
   if (!steps.select(isChild).some(owesAnswer)) return;
   steps.update(isChild, (step) => {
     if (owesAnswer(step)) answer(steps, step, isVetoed);
@@ -309,6 +319,6 @@ export function receiveFromChild(state: State, item: BacklogItem): number {
   if (kind !== "retried") return steps.work;
   // The commit may have moved the task, which changes its flags.
   const current = new TaskSteps(state, steps.block, steps.offset);
-  healParent(current);
+  healParent(current, isNamed);
   return steps.work + current.work;
 }

@@ -272,6 +272,36 @@ describe("a retry in another shard than an ancestor", () => {
     assert.equal(await tree.states(lease.id, child), "failed canceled");
   });
 
+  test("of a parent with an earlier cleanup step revives a child that is still ending", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const parent = await node.open(roots);
+    const child = await node.invoke(parent);
+    await node.op(parent, "save", "unlock", { cleanup: true });
+    const lease = await node.claim("kids");
+    await node.op(lease, "open");
+    await node.must("POST /tasks/:id/cancel", parent.id, { force: true });
+    await tree.settle();
+    await tree.retry(parent.id);
+    await tree.settle();
+    await node.op(lease, "finish", undefined, { outcome: "cleaned_up" });
+    assert.equal(await tree.states(child), "ready");
+  });
+
+  test("is refused again after a forced one has failed", async () => {
+    const tree = await TreeNode.start(4);
+    const { node } = tree;
+    const [, child] = await tree.family();
+    await node.finish(await node.claim("kids"), failure);
+    await tree.settle();
+    await tree.confirm(await node.claim("roots"));
+    await tree.settle();
+    await tree.retry(child, { force: true });
+    await node.finish(await node.claim("kids"), failure);
+    await tree.settle();
+    assertHas(await tree.retry(child), { code: "precondition_failed" });
+  });
+
   test("does not wait if it is forced", async () => {
     const [tree, , middle, leaf] = await cutOffRoot();
     await tree.retry(middle, { force: true });
