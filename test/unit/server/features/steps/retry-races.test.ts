@@ -285,7 +285,8 @@ describe("a retry in another shard than an ancestor", () => {
     await tree.retry(parent.id);
     await tree.settle();
     await node.op(lease, "finish", undefined, { outcome: "cleaned_up" });
-    assert.equal(await tree.states(child), "ready");
+    await tree.settle();
+    assertHas(await node.task(child), { state: "ready", ending: undefined });
   });
 
   test("is refused again after a forced one has failed", async () => {
