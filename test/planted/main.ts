@@ -103,6 +103,8 @@ function seedsFor({ id }: Planted): number[] {
   return recorded === undefined ? seeds : [recorded, ...seeds];
 }
 
+const usesNodes = ({ test }: Planted) => test?.startsWith("test/integration/") === true;
+
 interface Run {
   readonly output: string;
   readonly outcome: "passed" | "failed" | "killed";
@@ -130,7 +132,7 @@ async function runWith(bug: Planted, sources: Sources, seeds: readonly number[])
   try {
     const args = ["--test-reporter=tap"];
     if (bug.testName) args.push(`--test-name-pattern=${bug.testName}`);
-    if (bug.test?.startsWith("test/integration/")) {
+    if (bug.test && usesNodes(bug)) {
       await buildCopy(copy, sources);
       args.push("--import", new URL("../loader/register.mjs", import.meta.url).href);
       args.push(join(copy, bug.test));
@@ -158,9 +160,14 @@ async function search(bug: Planted): Promise<Result> {
     const seed = last === undefined ? null : Number(last);
     // On an overloaded machine, a test can fail with or without the bug.
     const control = await runWith(bug, new Map(), seed === null ? [] : [seed]);
-    if (control.outcome === "passed") return { kind: "found", seed, error };
-    const reason = pattern.exec(control.output)?.[0] ?? control.output;
-    return { kind: "UNRELATED", error: `fails without the bug: ${reason}` };
+    if (control.outcome !== "passed") {
+      const reason = pattern.exec(control.output)?.[0] ?? control.output;
+      return { kind: "UNRELATED", error: `fails without the bug: ${reason}` };
+    }
+    // The load may have ended before the control.
+    const again = usesNodes(bug) ? (await runWith(bug, plantedSources(bug), [])).outcome : outcome;
+    if (again === "failed") return { kind: "found", seed, error };
+    return { kind: "UNRELATED", error: `failed only once with the bug: ${error}` };
   } catch (error) {
     return { kind: "STALE", error: String(error) };
   }
