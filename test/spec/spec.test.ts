@@ -34,6 +34,7 @@ const regressions = [
   [739767142, "a purge by state also skips a resumed parent that was delayed for a step's retry"],
   [832489716, "a rate permit that expires in an idle shard goes to the shard of a waiting task"],
   [414109578, "a child in another shard does not start again during its parent's cleanup"],
+  [626141388, "a task whose rate saves up for another shard leaves a second limit to other queues"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -23,7 +23,7 @@ import { planKeyAllocations } from "./allocation/key-allocator.ts";
 import type { KeyClaims } from "./allocation/key-planner.ts";
 import type { KeyView } from "./allocation/key-queries.ts";
 import { noPermits } from "./allocation/key-state.ts";
-import { planAllocations, type QueueBacklog, type ShardLoad } from "./allocation/planner.ts";
+import { planAllocations, type ShardLoad } from "./allocation/planner.ts";
 import {
   equalPermits,
   Ledger,
@@ -41,7 +41,8 @@ import { limitersOf } from "./state.ts";
 type ShardAllocations = ReadonlyMap<string, AllocationView> | null;
 
 type Views = readonly (AllocationView | null)[];
-type IsFull = (tenant: string, limit: string, cost: number) => boolean;
+type NextTask = { readonly shard: number; readonly cost: number };
+type IsFull = (tenant: string, limit: string, task: NextTask | null) => boolean;
 type HoldsKey = (tenant: string, limit: string, key: string) => boolean;
 
 export interface AllocatorDeps extends JobDeps {
@@ -213,14 +214,17 @@ export class Allocator {
     return views.map((view, shard) => {
       const { target = noPermits, reserved = noPermits } = byShard.get(shard) ?? {};
       if (!view) return { used: reserved, target, need: 1, queues: [], isMissing: true };
-      const { tenant, used, need, settings } = view;
-      // A rate saves up even while another does. If each waited for the other, neither would begin.
-      const costOf = ({ cost }: QueueBacklog) => (settings.rate === undefined ? cost : 1);
-      const queues = view.queues.map((queue) => ({
-        ...queue,
-        ...this.deps.demandOf(tenant, queue.name),
-        ...(queue.limits.some((name) => isFull(tenant, name, costOf(queue))) && { ready: 0 }),
-      }));
+      const { tenant, used, need } = view;
+      const queues = view.queues.map((queue) => {
+        const lacks = (task: NextTask | null) =>
+          queue.ready > 0 && queue.limits.some((name) => isFull(tenant, name, task));
+        return {
+          ...queue,
+          ...this.deps.demandOf(tenant, queue.name),
+          ...(lacks(null) && { ready: 0 }),
+          isSaving: lacks({ shard, cost: queue.cost }),
+        };
+      });
       return { used, target, need, queues };
     });
   }
@@ -243,10 +247,15 @@ export class Allocator {
   }
 }
 
-/** Returns whether all shards together leave too few permits of a limit for a task of that cost. */
+/** Returns whether all shards together leave too few permits of a limit for a task; null = one of cost 1. */
 function isFullIn(all: readonly ShardAllocations[]): IsFull {
-  return (tenant, name, cost) => {
-    const views = all.flatMap((seen) => seen?.get(limitKey(tenant, name)) ?? []);
+  return (tenant, name, task) => {
+    const key = limitKey(tenant, name);
+    const views = all.flatMap((seen) => seen?.get(key) ?? []);
+    const own = task && all[task.shard]?.get(key);
+    // Unless its shard has them already, the free permits may be saved up for a costlier task in another.
+    const isShort = own && own.used.permits + task.cost > own.allocation.permits;
+    const cost = isShort ? Number.POSITIVE_INFINITY : (task?.cost ?? 1);
     const need = Math.max(1, ...views.map((one) => Math.min(one.need, cost)));
     return lacksPermits(views[0]?.settings ?? {}, views, need);
   };

@@ -29,12 +29,17 @@ export interface QueueBacklog {
   readonly limits: readonly string[];
 }
 
+interface QueueLoad extends QueueBacklog, QueueDemand {
+  /** Whether its next task waits while the rate of another limit saves up. */
+  readonly isSaving?: boolean;
+}
+
 export interface ShardLoad {
   readonly used: Permits;
   readonly target: Permits;
   /** The rate permits that the next task needs. */
   readonly need: number;
-  readonly queues: readonly (QueueBacklog & QueueDemand)[];
+  readonly queues: readonly QueueLoad[];
   /** Whether the shard did not report. It gets no spare permits, because it could not return them. */
   readonly isMissing?: boolean;
 }
@@ -58,11 +63,12 @@ type HasSlot = (entry: Entry) => boolean;
 /** Returns the permits that each shard should have. */
 export function planAllocations(total: Permits, reported: readonly ShardLoad[]): Permits[] {
   const loads = reported.map((load) => ({ ...load, need: permitsNeeded(load, total) }));
-  const queues = inTurnOrder(loads);
-  const partsOf = (kind: Kind, hasSlot: HasSlot) =>
-    Number.isFinite(total[kind])
-      ? new Division(kind, total[kind], loads, queues).plan(hasSlot)
-      : [];
+  const partsOf = (kind: Kind, hasSlot: HasSlot) => {
+    if (!Number.isFinite(total[kind])) return [];
+    // A rate saves up even while another does. If each waited for the other, neither would begin.
+    const own = kind === "tasks" ? loads.map(withoutSavers) : loads;
+    return new Division(kind, total[kind], own, inTurnOrder(own)).plan(hasSlot);
+  };
   const tasks = partsOf("tasks", () => true);
   const permits = partsOf(
     "permits",
@@ -76,6 +82,10 @@ export function planAllocations(total: Permits, reported: readonly ShardLoad[]):
     tasks: Math.min(tasks[i] ?? 0, excess > 0 ? Math.max(0, used.tasks - excess) : total.tasks),
     permits: permits[i] ?? 0,
   }));
+}
+
+function withoutSavers(load: ShardLoad): ShardLoad {
+  return { ...load, queues: load.queues.map((one) => (one.isSaving ? { ...one, ready: 0 } : one)) };
 }
 
 /**
