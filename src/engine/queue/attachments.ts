@@ -40,6 +40,8 @@ export interface Attachments {
   causeOf(block: TaskBlock, offset: number): FailedStep | null;
   /** Returns the queue time until which a finished task must be kept: `never`, a time, or 0. */
   retainedUntil(block: TaskBlock, offset: number): number;
+  /** Returns whether the task is a child that was retried, and waits until its parent has accepted that. */
+  waitsForParent(block: TaskBlock, offset: number): boolean;
   /** Returns what clients see of the task's rows; null if it has none. It may read the store. */
   describe(block: TaskBlock, offset: number): AttachmentView | null;
   /** Ends a waiting task's wait for a time. Returns false if it waits for none. */

@@ -5,7 +5,7 @@
 import type { OwnerKind } from "../../common/base/task/owner.ts";
 import type { CreateGroup, CreateOutcomes } from "./command.ts";
 import type { StoreReader } from "./guard.ts";
-import { type TaskBlock, waitsForOwner } from "./state/block.ts";
+import type { TaskBlock } from "./state/block.ts";
 import type { QueueNames } from "./state/queue-names.ts";
 
 /** Consecutive, equal moves of tasks of one block. */
@@ -61,9 +61,4 @@ export interface Owners {
 /** Returns the id of the block's owner if it is of this kind, and otherwise null. */
 export function ownerIdOf({ rules }: TaskBlock, kind: OwnerKind): string | null {
   return rules?.owner?.kind === kind ? rules.owner.id : null;
-}
-
-/** Returns whether the task is a child that was retried, and waits until its parent has accepted that. */
-export function waitsForParent(block: TaskBlock, offset: number): boolean {
-  return waitsForOwner(block, offset) && ownerIdOf(block, "workflow") === null;
 }

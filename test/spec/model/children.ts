@@ -247,7 +247,8 @@ function isUnwanted(model: Model, parent: Task, step: TaskStep): boolean {
   if (step.precedesCleanup) return true;
   if (!isFinished(parent) || parent.state === "completed") return false;
   if (step.cleanup) return parent.isAbandoned === true;
-  return stepsOf(parent).vetoedIn === model.step || parentOf(model, parent) !== undefined;
+  const isReplaced = stepsOf(parent).vetoedIn === model.step && !hasCompensated(model, parent);
+  return isReplaced || parentOf(model, parent) !== undefined;
 }
 
 /** Accepts or refuses the retries of children whose parents can tell. Returns whether a task has changed. */

@@ -11,7 +11,6 @@ import {
 } from "../../../common/base/task/state.ts";
 import type { AttachmentView } from "../../queue/attachments.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
-import { waitsForParent } from "../../queue/owners.ts";
 import { maxAttemptsAt } from "../../queue/rules.ts";
 import {
   cancelReasonOf,
@@ -146,7 +145,8 @@ export function headOf(shard: State, block: TaskBlock, offset: number): Head | n
   const { wall } = shard;
   const state = stateNames[block.get(col.STATE, offset)];
   if (!state) return null;
-  const attached = shard.attachmentsOf(block, offset)?.describe(block, offset);
+  const attachments = shard.attachmentsOf(block, offset);
+  const attached = attachments?.describe(block, offset);
   const leased = state === "leased";
   return {
     tenant: block.queue.tenant.name,
@@ -164,7 +164,7 @@ export function headOf(shard: State, block: TaskBlock, offset: number): Head | n
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
-    ...(waitsForParent(block, offset) && { waitsFor: "parent" }),
+    ...(attachments?.waitsForParent(block, offset) && { waitsFor: "parent" }),
     ...(attached && attachedFields(attached, state)),
     ...(block.hasOptionalColumns && indexColumns(wall, block, offset)),
   };

@@ -3,12 +3,17 @@
  * backlog (backlog.ts). watchers.ts has the child's side, and invoke.ts begins the link.
  */
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
-import { waitsForParent } from "../../../engine/queue/owners.ts";
 import { col, isFinished, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
 import { unwatchBatch, watchBatch } from "./batch-waits.ts";
-import { stepFlags, stepFlagsOf, stepWorkPrefixes, suspendedFlags } from "./column.ts";
+import {
+  stepFlags,
+  stepFlagsOf,
+  stepWorkPrefixes,
+  suspendedFlags,
+  waitsForParent,
+} from "./column.ts";
 import type { StepDirectory } from "./directory.ts";
 import {
   type ChildLink,
@@ -30,6 +35,7 @@ import {
 import { parseAddress, TaskSteps } from "./state.ts";
 import {
   failedOutcome,
+  hasCompensated,
   hasCreator,
   isCanceledByClient,
   sendToChild,
@@ -254,7 +260,9 @@ function isUnwanted(steps: TaskSteps, step: StepEntry, isVetoed: boolean): boole
   const current = steps.block.get(col.STATE, steps.offset);
   if (!isFinished(current) || current === taskState.completed) return false;
   if (step.flags & entryFlags.isCleanup) return (steps.flags & stepFlags.isAbandoned) !== 0;
-  return isVetoed || hasCreator(steps.state, steps);
+  // A sibling that has acted on its own failure has not replaced the task, as the holder of its unique key has.
+  const isReplaced = isVetoed && !hasCompensated(steps.state, steps);
+  return isReplaced || hasCreator(steps.state, steps);
 }
 
 /** Answers the retry of a step's child, unless the step has failed again, or has sent `abandon`. */

@@ -3,7 +3,8 @@
  * task's rows. That number is never reused, unlike a block key, so the rows of a removed task can be
  * deleted later.
  */
-import { col, type TaskBlock } from "../../../engine/queue/state/block.ts";
+import { ownerIdOf } from "../../../engine/queue/owners.ts";
+import { col, type TaskBlock, waitsForOwner } from "../../../engine/queue/state/block.ts";
 import { u48String } from "../../../engine/queue/state/keys.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 
@@ -118,4 +119,9 @@ export function setStepColumns(
   state.setOptional(block, col.ATTACHMENT, offset, flags);
   state.setOptional(block, col.ATTACHED_ROWS, offset, number);
   state.touch(block);
+}
+
+/** Returns whether the task is a child that was retried, and waits until its parent has accepted that. */
+export function waitsForParent(block: TaskBlock, offset: number): boolean {
+  return waitsForOwner(block, offset) && ownerIdOf(block, "workflow") === null;
 }

@@ -5,7 +5,6 @@ import { constants } from "../../../common/base/constants/index.ts";
 import { formatTaskId } from "../../../common/base/task/id.ts";
 import { loadTask, prefetchTask } from "../../../engine/queue/commands/task-refs.ts";
 import type { BlockRebuilder, FollowUp, PutRow } from "../../../engine/queue/module.ts";
-import { waitsForParent } from "../../../engine/queue/owners.ts";
 import { col, taskState } from "../../../engine/queue/state/block.ts";
 import type { State } from "../../../engine/queue/state/state.ts";
 import { prefetchGuards, retryTasks } from "../../../engine/queue/transition.ts";
@@ -34,6 +33,7 @@ import {
   stepNumberOf,
   stepWorkPrefixes,
   suspendedFlags,
+  waitsForParent,
 } from "./column.ts";
 import { StepDirectory } from "./directory.ts";
 import { anyEntry, entryFlags, entryKind, entryState, type StepEntry, waitingOf } from "./entry.ts";

@@ -1,7 +1,6 @@
 /** How the moves of a task affect its steps, and what clients see of them. */
 
 import type { Attachments, AttachmentView } from "../../../engine/queue/attachments.ts";
-import { waitsForParent } from "../../../engine/queue/owners.ts";
 import {
   col,
   isFinished,
@@ -25,6 +24,7 @@ import {
   suspendedFlags,
   unretriableFlags,
   unsettledFlags,
+  waitsForParent,
   withoutEnding,
 } from "./column.ts";
 import { isRestartEntry } from "./directory.ts";
@@ -107,6 +107,7 @@ export function createStepHooks(state: State): Attachments {
       stepFlagsOf(block, offset) & stepFlags.isWatched
         ? never
         : neededUntil(state, { block, offset }),
+    waitsForParent,
     describe: (block, offset) => describeSteps(state, block, offset),
     wake(block, offset) {
       const isAsleep = (stepFlagsOf(block, offset) & stepFlags.awaitsSleep) !== 0;

@@ -25,7 +25,7 @@ import { create, createOwned } from "../../../engine/queue/commands/create.ts";
 import { holderIdOf } from "../../../engine/queue/commands/retry.ts";
 import { checkHomeShard } from "../../../engine/queue/commands/task-homes.ts";
 import { loadTask } from "../../../engine/queue/commands/task-refs.ts";
-import { ownerIdOf, waitsForParent } from "../../../engine/queue/owners.ts";
+import { ownerIdOf } from "../../../engine/queue/owners.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
 import {
   col,
@@ -44,7 +44,7 @@ import {
 import { moveTask, operations, retryTasks, Transition } from "../../../engine/queue/transition.ts";
 import { indexLink } from "./audit.ts";
 import { type BacklogItem, sendItem, taskIdAt } from "./backlog.ts";
-import { stepFlags, stepFlagsOf, stepNumberOf } from "./column.ts";
+import { stepFlags, stepFlagsOf, stepNumberOf, waitsForParent } from "./column.ts";
 import { StepDirectory } from "./directory.ts";
 import {
   type EntryTest,
