@@ -35,6 +35,7 @@ const regressions = [
   [832489716, "a rate permit that expires in an idle shard goes to the shard of a waiting task"],
   [414109578, "a child in another shard does not start again during its parent's cleanup"],
   [626141388, "a task whose rate saves up for another shard leaves a second limit to other queues"],
+  [736799852, "a child has not acted on a wait that has timed out after its end"],
 ] as const;
 
 for (const [seed, name] of regressions) {

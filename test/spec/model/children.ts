@@ -86,10 +86,17 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
 export function hasCompensated(model: Model, task: Task): boolean {
-  const { steps } = stepsOf(task);
+  const { steps, changedAt } = stepsOf(task);
+  // No handler has acted on a timeout that follows its last request.
+  const isUnseen = ({ state, finishedAt = 0 }: TaskStep) =>
+    state === "timed_out" && finishedAt > changedAt;
   const isOwing = steps.some(({ cleanup, provisional }) => cleanup && provisional);
   const isHandled = (step: TaskStep) =>
-    !step.cleanup && !isPending(step) && step.state !== "completed" && !step.provisional;
+    !step.cleanup &&
+    !isPending(step) &&
+    step.state !== "completed" &&
+    !step.provisional &&
+    !isUnseen(step);
   if (isOwing && parentOf(model, task) && (task.ending?.isConfirmed || steps.some(isHandled)))
     return true;
   const isOpen = (step: TaskStep) => step.provisional && step.hasCompensated;
