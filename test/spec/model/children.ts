@@ -86,10 +86,10 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
 export function hasCompensated(model: Model, task: Task): boolean {
-  const { steps, changedAt } = stepsOf(task);
-  // No handler has acted on a timeout that follows its last request.
+  const { steps } = stepsOf(task);
+  // No handler has acted on a timeout that follows its task's end.
   const isUnseen = ({ state, finishedAt = 0 }: TaskStep) =>
-    state === "timed_out" && finishedAt > changedAt;
+    state === "timed_out" && isFinished(task) && finishedAt > task.since;
   const isOwing = steps.some(({ cleanup, provisional }) => cleanup && provisional);
   const isHandled = (step: TaskStep) =>
     !step.cleanup &&
