@@ -214,7 +214,7 @@ export function retryChildren(model: Model, parent: Task): void {
 export function isHealed(model: Model, task: Task): boolean {
   if (task.state !== "failed") return false;
   const { steps } = stepsOf(task);
-  const retried = steps.filter((step) => step.owesAnswer && isPending(step));
+  const retried = steps.filter((step) => step.owesReply && isPending(step));
   const seen = retried.find(({ wasAwaited, pinned }) => wasAwaited || pinned);
   const cause = steps.find(({ isCause }) => isCause) ?? seen;
   const isReopened = cause?.state === "waiting" || cause?.state === "completed";
@@ -237,7 +237,7 @@ export function reopenInParent(model: Model, child: Task): void {
     const [parent, step] = parentOf(model, child) ?? [];
     if (!parent || !step || isFinished(child)) return;
     if (stepsOf(child).retriedForCleanupIn === model.step) return;
-    step.owesAnswer = true;
+    step.owesReply = true;
     if (!step.provisional) return heal(model, parent);
     if (refuses(parent, step) && !isFinished(parent)) return abandon(model, step);
     reopen(model, step);
@@ -259,12 +259,12 @@ function isUnwanted(model: Model, parent: Task, step: TaskStep): boolean {
 }
 
 /** Accepts or refuses the retries of children whose parents can tell. Returns whether a task has changed. */
-export function answerRetries(model: Model): boolean {
+export function replyToRetries(model: Model): boolean {
   let hasChanged = false;
   for (const child of model.tasks) {
     const [parent, step] = parentOf(model, child) ?? [];
     if (parent && (waitsForParent(parent) || stepsOf(parent).isOutdated)) continue;
-    if (step) step.owesAnswer = false;
+    if (step) step.owesReply = false;
     if (!waitsForParent(child)) continue;
     hasChanged = true;
     if (parent && step && isUnwanted(model, parent, step)) {

@@ -221,9 +221,9 @@ function open(call: ItemCall): Expected {
     stepsOf(task).isWorking = true;
     for (const step of stepsOf(task).steps) step.isCause = false;
   }
-  // The task now answers its retried children. One in the same shard has ended by the response if it is refused.
+  // The task now replies to its retried children. One in the same shard has ended by the response if it is refused.
   const hasEnded = ({ name, state }: ShownStep) =>
-    state !== "waiting" && stepsOf(task).named(name)?.owesAnswer;
+    state !== "waiting" && stepsOf(task).named(name)?.owesReply;
   if (response.steps?.some(hasEnded)) model.update();
   return load(call);
 }

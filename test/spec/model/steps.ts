@@ -3,12 +3,12 @@ import { rerunOne } from "./admin.ts";
 import {
   abandon,
   abandonInCleanup,
-  answerRetries,
   applyEffects,
   hasCompensated,
   heal,
   reopen,
   reopenInParent,
+  replyToRetries,
   reportToParent,
   retryChildren,
 } from "./children.ts";
@@ -348,7 +348,7 @@ export const steps: Feature = (model) => ({
 
   update() {
     do applyEffects(model);
-    while (answerRetries(model));
+    while (replyToRetries(model));
     for (const task of model.tasks) {
       stepsOf(task).endOverdue(model);
       updateSuspension(model, task);

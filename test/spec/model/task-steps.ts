@@ -43,7 +43,7 @@ export interface TaskStep {
   /** Whether the child has started over after it had completed. */
   isUnlinked?: boolean;
   /** Whether its child was retried, and it has yet to accept or refuse that. */
-  owesAnswer?: boolean;
+  owesReply?: boolean;
   /** Whether a retry with `repeat` allows a new child in the place of a purged one. */
   isReplaceable?: boolean;
   /** Until when the failed child needs its parent. */

@@ -29,8 +29,8 @@ const itemKinds = [
   // What a task's own move has left to do.
   /** It has begun its cleanup, was canceled, or was purged before it finished. */
   "ended",
-  /** It has failed, perhaps through a child that has been retried since, or can now answer such children. */
-  "answer",
+  /** It has failed, perhaps through a child that has been retried since, or can now reply to such children. */
+  "reply",
   /** It was retried: its children and parents must agree with it. */
   "align",
   /** The same after a shard has lost history, and with that perhaps what the task has told them. */
@@ -50,7 +50,7 @@ const itemKinds = [
   "abandon",
   /** The step no longer exists. */
   "release",
-  /** The answers to `retried`. They affect only a child that waits for one. */
+  /** The replies to `retried`. They affect only a child that waits for one. */
   "accept",
   "refuse",
   // From a child to its step (children.ts).

@@ -132,7 +132,7 @@ function withTimeout({ state }: TaskSteps, { amount }: StepChange, step: StepEnt
 /** From now on the task's handler may have effects that need a cleanup. */
 function open(steps: TaskSteps, { flags }: StepChange): null {
   if (steps.flags & stepFlags.isOutdated)
-    addToBacklog(steps.state, "answer", steps.block, steps.offset);
+    addToBacklog(steps.state, "reply", steps.block, steps.offset);
   steps.flags =
     (steps.flags & ~(stepFlags.hasFailureHook | stepFlags.isOutdated)) | stepFlags.isOpened;
   if (flags & changeFlags.hasSteps) steps.flags |= stepFlags.hasSteps;

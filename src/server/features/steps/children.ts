@@ -185,7 +185,7 @@ function recordCreation(steps: TaskSteps, step: StepEntry, { senderId }: Backlog
 /** Lets the failed step of a child that runs again wait again. Returns whether it does. */
 function recordRetry(steps: TaskSteps, step: StepEntry, { reports }: BacklogItem): boolean {
   const link = linkOf(step);
-  link.owesAnswer = true;
+  link.owesReply = true;
   // A restore may have lost the report.
   link.reports = Math.max(link.reports, reports);
   // After a final failure, the child runs only if an operator has forced it, or until `abandon` arrives.
@@ -230,27 +230,27 @@ function restartHandler(steps: TaskSteps): void {
   if (stepFlagsOf(block, offset) & suspendedFlags) steps.resumeAt(0);
 }
 
-const owesAnswer = (step: StepEntry) => linkOf(step).owesAnswer;
+const owesReply = (step: StepEntry) => linkOf(step).owesReply;
 
 /** Returns whether a task's failure has lost its cause, or would let its parent compensate beside a retried child. */
 function isHealed(steps: TaskSteps): boolean {
   const cause = steps.find(withFlag(entryFlags.isCause));
   const isReopened = cause?.state === entryState.waiting || cause?.state === entryState.completed;
   if (cause?.kind === entryKind.child && isReopened) return true;
-  const retried = steps.select(isWaitingChild).filter(owesAnswer);
+  const retried = steps.select(isWaitingChild).filter(owesReply);
   // A handler that wraps the child's error names no cause.
   const wasSeen = ({ flags }: StepEntry) => flags & (entryFlags.isAwaited | entryFlags.isPinned);
   if (cause === null && retried.some(wasSeen)) return true;
   return retried.length > 0 && hasCreator(steps.state, steps);
 }
 
-/** Retries a failed task that has been healed, and then answers its children. */
+/** Retries a failed task that has been healed, and then replies to its children. */
 export function healParent(steps: TaskSteps, isChild?: EntryTest): void {
   const { state, block, offset } = steps;
   // The guards of a retry need a prefetch, so it has a follow-up of its own.
   if (block.get(col.STATE, offset) === taskState.failed && isHealed(steps))
     state.pendingFollowUps.add(stepWorkPrefixes.all + taskIdAt(state, steps));
-  else answerChildren(steps, false, isChild);
+  else replyToChildren(steps, false, isChild);
 }
 
 /** Returns whether the work of a retried child has been compensated, or could be at any time. */
@@ -265,10 +265,10 @@ function isUnwanted(steps: TaskSteps, step: StepEntry, isVetoed: boolean): boole
   return isReplaced || hasCreator(steps.state, steps);
 }
 
-/** Answers the retry of a step's child, unless the step has failed again, or has sent `abandon`. */
-function answer(steps: TaskSteps, step: StepEntry, isVetoed: boolean): void {
+/** Replies to the retry of a step's child, unless the step has failed again, or has sent `abandon`. */
+function reply(steps: TaskSteps, step: StepEntry, isVetoed: boolean): void {
   const link = linkOf(step);
-  link.owesAnswer = false;
+  link.owesReply = false;
   if (link.id !== "" || step.flags & entryFlags.isProvisional) return;
   const isRefused = isUnwanted(steps, step, isVetoed);
   // A retry of the task that crosses the refusal then revives the child.
@@ -278,19 +278,19 @@ function answer(steps: TaskSteps, step: StepEntry, isVetoed: boolean): void {
 }
 
 /**
- * Gives the answers that a task owes, unless it waits for one itself, or its handler may still act on what it has seen.
+ * Gives the replies that a task owes, unless it waits for one itself, or its handler may still act on what it has seen.
  * @param isVetoed - whether the task was healed, but cannot run again
- * @param isChild - selects the steps, if only some can owe an answer
+ * @param isChild - selects the steps, if only some can owe a reply
  */
-export function answerChildren(
+export function replyToChildren(
   steps: TaskSteps,
   isVetoed = false,
   isChild = ofKind(entryKind.child),
 ): void {
   if (waitsForParent(steps.block, steps.offset) || steps.flags & stepFlags.isOutdated) return;
-  if (!steps.select(isChild).some(owesAnswer)) return;
+  if (!steps.select(isChild).some(owesReply)) return;
   steps.update(isChild, (step) => {
-    if (owesAnswer(step)) answer(steps, step, isVetoed);
+    if (owesReply(step)) reply(steps, step, isVetoed);
     return true;
   });
   steps.commit();

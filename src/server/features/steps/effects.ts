@@ -21,11 +21,11 @@ import {
 import { recordBatchOutcome } from "./batch-waits.ts";
 import {
   alignChildren,
-  answerChildren,
   cancelChildren,
   healParent,
   receiveFromChild,
   repeatAbandons,
+  replyToChildren,
 } from "./children.ts";
 import {
   stepDirectoryKey,
@@ -74,7 +74,7 @@ function failedTasks(state: State, id: string) {
 function retryHealed(state: State, id: string): void {
   const [refused] = retryTasks(state, failedTasks(state, id));
   const task = loadTask(state, parseAddress(id));
-  if (task) answerChildren(new TaskSteps(state, task.block, task.offset), refused === 1);
+  if (task) replyToChildren(new TaskSteps(state, task.block, task.offset), refused === 1);
 }
 
 /** Processes the backlog or, with the id of a parent that has been healed, retries that. */
@@ -129,7 +129,7 @@ function continueMove(state: State, item: BacklogItem): number {
   }
   const steps = new TaskSteps(state, task.block, task.offset);
   if (endsBatchWait) recordBatchOutcome(steps, item);
-  else if (kind === "answer") healParent(steps);
+  else if (kind === "reply") healParent(steps);
   else if (kind === "repair") repair(steps);
   else {
     if (kind === "wake") endFirstSleep(state, steps, item);

@@ -92,7 +92,7 @@ export interface ChildLink {
   /** Whether the child's shard has yet to confirm that it exists. */
   isPending: boolean;
   /** Whether the child was retried, and the step has yet to accept or refuse that. */
-  owesAnswer: boolean;
+  owesReply: boolean;
   cancelReason: number;
   /** The number of outcomes that the child has reported. */
   reports: number;
@@ -105,7 +105,7 @@ export interface ChildLink {
 const linkCodec = recordOf<ChildLink>({
   id: field.latin1,
   isPending: field.bool,
-  owesAnswer: field.bool,
+  owesReply: field.bool,
   cancelReason: field.u8,
   reports: field.varint,
   timeoutMs: field.varint,
@@ -115,7 +115,7 @@ const linkCodec = recordOf<ChildLink>({
 const newLink = (): ChildLink => ({
   id: "",
   isPending: false,
-  owesAnswer: false,
+  owesReply: false,
   cancelReason: cancelReasons.none,
   reports: 0,
   timeoutMs: 0,

@@ -158,7 +158,7 @@ function informRelatives(state: State, block: TaskBlock, offset: number, from: n
   else if (isEnd && (to === taskState.canceled || to === taskState.removed))
     addToBacklog(state, "ended", block, offset);
   if (to === taskState.failed || flags & stepFlags.isOutdated || waitsForParent(block, offset))
-    addToBacklog(state, "answer", block, offset);
+    addToBacklog(state, "reply", block, offset);
 }
 
 /** The kinds of steps that a suspended task can wait for, from the most telling. */

@@ -6,8 +6,8 @@
  * A watcher counts the outcomes that it has reported, and a `watch` says how many its step has seen. A child
  * is retried only if these agree, so it runs once even if an operator retries it at the same time.
  *
- * A retried child stays delayed until the step that has created it answers, because that may already
- * have acted on the failure. A parent that is retried in turn answers only when its own parent has.
+ * A retried child stays delayed until the step that has created it replies, because that may already
+ * have acted on the failure. A parent that is retried in turn replies only when its own parent has.
  */
 
 import { ByteWriter, latin1Bytes } from "../../../common/base/bytes.ts";
@@ -454,8 +454,8 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
   steps.commit();
 }
 
-/** Ends the wait of a retried child, unless the item answers an earlier retry. */
-function receiveAnswer(steps: TaskSteps, item: BacklogItem): void {
+/** Ends the wait of a retried child, unless the item replies to an earlier retry. */
+function receiveReply(steps: TaskSteps, item: BacklogItem): void {
   const { state, block, offset } = steps;
   const { kind, linkId, taskId, reports } = item;
   if (linkId !== taskId || !waitsForParent(block, offset)) return;
@@ -473,7 +473,7 @@ function release(steps: TaskSteps, item: BacklogItem): void {
   if (!steps.some(isWatcher)) steps.flags &= ~stepFlags.isWatched;
   steps.commit();
   updateRetention(steps);
-  receiveAnswer(steps, item);
+  receiveReply(steps, item);
 }
 
 /** Processes an item from a step to its child. Returns the work that it took. */
@@ -486,7 +486,7 @@ export function receiveFromParent(state: State, item: BacklogItem): number {
     else sendItem(state, { kind: "missing", taskId: senderId, senderId: taskId, linkId });
   } else if (steps?.some(watcherOf(linkId))) {
     if (kind === "release") release(steps, item);
-    else if (kind === "accept" || kind === "refuse") receiveAnswer(steps, item);
+    else if (kind === "accept" || kind === "refuse") receiveReply(steps, item);
     else cancel(steps, item);
   }
   return steps?.work ?? 0;

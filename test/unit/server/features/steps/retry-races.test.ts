@@ -50,7 +50,7 @@ describe("a retry in another shard than an ancestor", () => {
       ["is purged", "ready ready"],
       ["is restored", "ready ready"],
     ]) {
-      test(`at depth ${depth} starts no task until the root, which ${event}, has answered`, async () => {
+      test(`at depth ${depth} starts no task until the root, which ${event}, has replied`, async () => {
         const [tree, root, ...ids] = await cutOffRoot();
         if (event === "acts") await tree.confirm(root);
         if (event === "is purged") await tree.node.change("delete", root.id);
@@ -78,7 +78,7 @@ describe("a retry in another shard than an ancestor", () => {
     assert.equal(await tree.states(middle, leaf), "canceled canceled");
   });
 
-  test("does not take the answer to an earlier retry for its own", async () => {
+  test("does not take the reply to an earlier retry for its own", async () => {
     const tree = await TreeNode.start(4);
     const [, child] = await tree.failedFamily();
     await tree.settle();
