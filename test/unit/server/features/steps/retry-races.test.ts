@@ -3,8 +3,25 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { iterations } from "../../../../prerequisites.ts";
 import { Stream } from "../../../../sim/random.ts";
-import { assertHas, type Body, type Lease } from "./harness.ts";
+import { assertHas, type Body, type Lease, setConstants } from "./harness.ts";
 import { failure, roots, TreeNode } from "./tree-node.ts";
+
+/** Returns a suspended root, and the lease of its child in another shard. */
+async function runningChild(quotas = {}): Promise<[TreeNode, Body, string]> {
+  const tree = await TreeNode.start(4, quotas);
+  const [root] = await tree.family();
+  await tree.settle();
+  return [tree, await tree.node.claim("kids"), root];
+}
+
+/** Returns a child whose failure has woken the root, and the root. */
+async function failedChild(): Promise<[TreeNode, string, string]> {
+  const [tree, lease, root] = await runningChild();
+  await tree.node.op(lease, "save", "charge");
+  await tree.node.finish(lease, failure);
+  await tree.settle();
+  return [tree, lease.id, root];
+}
 
 describe("a retry in another shard than an ancestor", () => {
   const retries: Record<string, (tree: TreeNode, id: string) => Promise<unknown>> = {
@@ -15,14 +32,8 @@ describe("a retry in another shard than an ancestor", () => {
 
   for (const [how, retry] of Object.entries(retries)) {
     test(`${how} does not start a child whose parent has just acted`, async () => {
-      const tree = await TreeNode.start(4);
+      const [tree, child] = await failedChild();
       const { node } = tree;
-      const [, child] = await tree.family();
-      await tree.settle();
-      const lease = await node.claim("kids");
-      await node.op(lease, "save", "charge");
-      await node.finish(lease, failure);
-      await tree.settle();
       tree.deliveries = "hold";
       assert.deepEqual(await tree.confirm(await node.claim("roots")), {});
       await retry(tree, child);
@@ -107,11 +118,8 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("does not wait if it only continues a cleanup, which no cancel would move", async () => {
-    const tree = await TreeNode.start(4);
-    const { node } = tree;
-    const [, child] = await tree.family();
-    await tree.settle();
-    const lease = await node.claim("kids");
+    const [tree, lease] = await runningChild();
+    const [{ node }, child] = [tree, lease.id];
     await node.op(lease, "open");
     await node.op(lease, "save", "charge");
     await node.change("cancel", child);
@@ -151,11 +159,8 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("is refused if it reaches the parent together with the root's abandon", async () => {
-    const tree = await TreeNode.start(4);
+    const [tree, middle] = await runningChild();
     const { node } = tree;
-    await tree.family();
-    await tree.settle();
-    const middle = await node.claim("kids");
     const leaf = await node.invoke(middle, "kid", roots);
     await node.suspend(middle, "kid");
     await tree.settle();
@@ -169,11 +174,7 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("is refused if a restore has lost the abandon", async () => {
-    const tree = await TreeNode.start(4);
-    const [, child] = await tree.family();
-    await tree.settle();
-    await tree.node.finish(await tree.node.claim("kids"), failure);
-    await tree.settle();
+    const [tree, child] = await failedChild();
     tree.deliveries = "lose";
     await tree.confirm(await tree.node.claim("roots"));
     await tree.settle();
@@ -204,11 +205,8 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("of a compensation runs below a canceled task", async () => {
-    const tree = await TreeNode.start(4);
+    const [tree, middle] = await runningChild();
     const { node } = tree;
-    await tree.family();
-    await tree.settle();
-    const middle = await node.claim("kids");
     const task = { queue: "leaves", payload: 1 };
     const { childId } = (await node.op(middle, "invoke", "kid", { task, cleanup: true })).step;
     await node.finish(await node.claim("leaves"), failure);
@@ -218,11 +216,8 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("from a step repeats a completed child, also after that has failed", async () => {
-    const tree = await TreeNode.start(4);
-    const { node } = tree;
-    const [, child] = await tree.family();
-    await tree.settle();
-    const lease = await node.claim("kids");
+    const [tree, lease] = await runningChild();
+    const [{ node }, child] = [tree, lease.id];
     await node.op(lease, "save", "charge");
     await node.finish(lease);
     await tree.retry(child, { fromStep: "charge", repeat: true });
@@ -232,12 +227,8 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("does not start a child whose parent then fails into its hook with the former error", async () => {
-    const tree = await TreeNode.start(4);
+    const [tree, child] = await failedChild();
     const { node } = tree;
-    const [, child] = await tree.family();
-    await tree.settle();
-    await node.finish(await node.claim("kids"), failure);
-    await tree.settle();
     const lease = await node.claim("roots");
     await node.op(lease, "open", undefined, { failureHook: true });
     await tree.retry(child);
@@ -290,17 +281,70 @@ describe("a retry in another shard than an ancestor", () => {
   });
 
   test("is refused again after a forced one has failed", async () => {
-    const tree = await TreeNode.start(4);
+    const [tree, child] = await failedChild();
     const { node } = tree;
-    const [, child] = await tree.family();
-    await node.finish(await node.claim("kids"), failure);
-    await tree.settle();
     await tree.confirm(await node.claim("roots"));
     await tree.settle();
     await tree.retry(child, { force: true });
     await node.finish(await node.claim("kids"), failure);
     await tree.settle();
     assertHas(await tree.retry(child), { code: "precondition_failed" });
+  });
+
+  test("is not refused by the reply that was owed before the child ended again", async () => {
+    const tree = await TreeNode.start(4);
+    const [, middle, leaf] = await tree.generations();
+    await tree.retry(leaf);
+    await tree.settle();
+    await tree.node.change("cancel", leaf);
+    await tree.settle();
+    tree.cutOff = { from: leaf };
+    await tree.retry(leaf);
+    await tree.node.op(middle, "open");
+    assert.equal(await tree.states(leaf), "delayed");
+    tree.cutOff = {};
+    await tree.settle();
+    await tree.node.op(middle, "open");
+    assert.equal(await tree.states(leaf), "ready");
+  });
+
+  for (const [event, expected] of [
+    ["has not acted", "ready"],
+    ["has acted", "canceled"],
+  ]) {
+    test(`by a token that cannot see the parent, which ${event}, waits for its reply`, async () => {
+      const [tree, child, root] = await failedChild();
+      const { node } = tree;
+      tree.deliveries = "hold";
+      if (event === "has acted") await tree.confirm(await node.claim("roots"));
+      const restricted = { queues: new Set(["kids"]), mayUse: (queue: string) => queue === "kids" };
+      node.identity = { ...node.identity, ...restricted };
+      assertHas(await node.task(root), { code: "not_found" });
+      assertHas(await tree.retry(child), { state: "delayed" });
+      assert.equal(await tree.states(child), expected);
+    });
+  }
+
+  test("revives the parent although the tenant has reached its quota of tasks", async () => {
+    const [tree, lease, root] = await runningChild({ tasks: 2 });
+    await tree.node.finish(lease, failure);
+    await tree.rethrow();
+    await tree.settle();
+    const third = await tree.node.send("POST /tasks", "", { ...roots, payload: 1 });
+    assertHas(third, { code: "rate_limited" });
+    await tree.retry(lease.id);
+    assert.equal(await tree.states(root, lease.id), "ready ready");
+  });
+
+  test("runs although the parent's steps have reached their maximum size", async (t) => {
+    const tree = await TreeNode.start(4);
+    const [, middle, leaf] = await tree.generations();
+    await tree.node.op(middle, "save", "big", { result: "x".repeat(1000) });
+    setConstants(t, { stepsPerTask: 2, stepValuesBytes: 1002 });
+    await tree.retry(leaf);
+    await tree.settle();
+    await tree.node.op(middle, "open");
+    assert.equal(await tree.states(leaf), "ready");
   });
 
   test("does not wait if it is forced", async () => {

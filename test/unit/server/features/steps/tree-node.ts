@@ -22,8 +22,9 @@ export class TreeNode {
     this.intercept();
   }
 
-  static async start(shards: number): Promise<TreeNode> {
-    const tree = new TreeNode(await StepNode.start(shards));
+  static async start(...args: Parameters<typeof StepNode.start>): Promise<TreeNode> {
+    const [shards = 1] = args;
+    const tree = new TreeNode(await StepNode.start(...args));
     const queues = ["roots", "kids", "leaves"];
     const homes = queues.map((queue) => homeShardOfQueue(tree.node.identity.tenant, queue, shards));
     assert.equal(new Set(homes).size, Math.min(shards, queues.length));
