@@ -36,6 +36,8 @@ const regressions = [
   [414109578, "a child in another shard does not start again during its parent's cleanup"],
   [626141388, "a task whose rate saves up for another shard leaves a second limit to other queues"],
   [736799852, "a child has not acted on a wait that has timed out after its end"],
+  [556620921, "a child has not acted on a wait that has timed out after its last request"],
+  [556630495, "a child that is purged together with its parent's workflow is not canceled"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -36,9 +36,12 @@ interface Change {
   readonly force?: boolean;
 }
 
+/** The tasks that a purge has removed, although the model delays their move. */
+const purgedLast = new WeakSet<Task>();
+
 /** @param force - whether to skip or end the cleanup */
 export function cancel(model: Model, task: Task, force = false): void {
-  if (!isUnfinished(task)) return;
+  if (!isUnfinished(task) || purgedLast.has(task)) return;
   if (force) model.move(task, "cancel", "canceled");
   else model.end(task, "cancel", "canceled");
 }
@@ -61,8 +64,9 @@ function purge(model: Model, tasks: readonly Task[]): number {
       parentOf(model, task)?.[0].origin === "workflow" &&
       tasks.slice(0, i).some((one) => one.origin === "workflow" && one.shard === task.shard),
   );
+  for (const task of last) purgedLast.add(task);
   for (const task of new Set([...distant, ...tasks]))
-    if (!last.includes(task)) model.move(task, "purge", "deleted");
+    if (!purgedLast.has(task)) model.move(task, "purge", "deleted");
   if (last.length > 0) model.update();
   for (const task of last) if (task.state !== "deleted") model.move(task, "purge", "deleted");
   return tasks.length;

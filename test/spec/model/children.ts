@@ -86,10 +86,11 @@ export function abandon(model: Model, { child, isUnlinked }: TaskStep): void {
 
 /** Returns whether a task has acted on its failure, or a child has whose step its retry would reopen. */
 export function hasCompensated(model: Model, task: Task): boolean {
-  const { steps } = stepsOf(task);
-  // No handler has acted on a timeout that follows its task's end.
+  const { steps, changedAt } = stepsOf(task);
+  // A timeout counts once it is stored: by a request of the handler, or by an end with a cleanup or children.
+  const storedAt = task.ending || steps.some(({ child }) => child) ? task.since : changedAt;
   const isUnseen = ({ state, finishedAt = 0 }: TaskStep) =>
-    state === "timed_out" && isFinished(task) && finishedAt > task.since;
+    state === "timed_out" && isFinished(task) && finishedAt > storedAt;
   const isOwing = steps.some(({ cleanup, provisional }) => cleanup && provisional);
   const isHandled = (step: TaskStep) =>
     !step.cleanup &&
