@@ -61,7 +61,7 @@ export async function replay(
 
 /** The fields without which a request is malformed, or means something else. */
 const requiredFields =
-  /^(queue|payload|name|leaseToken|taskId|state|error|action|op|outcome|id|names|task|fromStep|durationSeconds|until)$/;
+  /^(queue|payload|name|leaseToken|taskId|state|error|action|op|outcome|id|names|task|fromStep|durationSeconds|until|signalNumber)$/;
 
 /** Returns the values that lack one field or list item of `value`, at any depth. */
 function simplerValues(value: unknown): unknown[] {

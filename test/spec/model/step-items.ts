@@ -197,8 +197,10 @@ const stepOps = {
 function load({ task, response: { steps: shown = [], ending: seen } }: ItemCall): Expected {
   const own = stepsOf(task);
   const position = ({ name }: TaskStep) => shown.findIndex((step) => step.name === name);
+  const follows = (a: TaskStep, b: TaskStep) =>
+    Number(((!isPending(a) && a.earliestEnd) || own.endOf(a)) > own.endOf(b));
   const steps = own.steps
-    .toSorted((a, b) => own.endOf(a) - own.endOf(b) || position(a) - position(b))
+    .toSorted((a, b) => follows(a, b) - follows(b, a) || position(a) - position(b))
     .map((step) => own.describe(step, shown[position(step)]));
   const { state, failureReason } = task.ending ?? {};
   const interruptedBefore = own.isInterrupted ? (seen?.interruptedBefore ?? "an order") : undefined;

@@ -14,6 +14,8 @@ export interface TaskStep {
   until?: number | undefined;
   /** When `until` was last found to have passed. */
   overdueAt?: number;
+  /** The step may be listed as if it had finished at any time from this one to `finishedAt`. */
+  earliestEnd?: number | undefined;
   reopenedAt?: number;
   /** Whether it has failed or was canceled, and the handler has not acted on that. */
   provisional?: true | undefined;
@@ -99,6 +101,7 @@ export const refuses = ({ ending }: Task, { cleanup }: TaskStep): boolean =>
 export function finishStep({ now }: Model, step: TaskStep, state: TaskStep["state"]): void {
   step.state = state;
   step.finishedAt = now;
+  step.earliestEnd = undefined;
   step.provisional = hasFailed(step) || undefined;
 }
 
@@ -183,8 +186,9 @@ class TaskSteps {
       if (step.kind === "run") step.until = undefined;
       else {
         finishStep(model, step, step.kind === "sleep" ? "completed" : "timed_out");
-        // A retry can reopen a wait whose time has passed.
-        step.finishedAt = Math.max(step.until, this.changedAt, step.reopenedAt ?? 0);
+        // A retry can reopen a wait whose time has passed. It then follows all that a handler has seen.
+        step.earliestEnd = Math.max(step.until, this.changedAt);
+        step.finishedAt = Math.max(step.earliestEnd, step.reopenedAt ?? 0);
       }
     }
   }
