@@ -2,7 +2,7 @@
  * The simulator's command line:
  *
  *   npm run sim                                      the fixed seeds of CI, with coverage minimums
- *   TEST_NIGHTLY=1 npm run sim                       more fixed seeds, and as many random ones
+ *   TEST_NIGHTLY=1 npm run sim                       more fixed seeds, and as many from SIM_SEED or a random one
  *   npm run sim -- --seed 0x1f                       one seed; prints every transition
  *   npm run sim -- --seeds 5000 --first-seed 7000    a range of seeds, on all cores
  *   ... --world placement                            only this environment; see `worlds`
@@ -72,7 +72,7 @@ if (values.seed !== undefined) {
 function defaultJobs(): Job[] {
   // `npm run test:slow` runs the other regression seeds.
   const slow = regressions().flatMap(({ job, isSlow }) => (isSlow ? [job] : []));
-  const random = randomInt(2 ** 32);
+  const random = numberOf(process.env["SIM_SEED"] ?? String(randomInt(2 ** 32)));
   return chosen
     .toReversed()
     .flatMap((world) => [
