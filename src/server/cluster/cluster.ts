@@ -447,9 +447,9 @@ export class ClusterMembership implements NodeReceiver {
     return this.connected.has(storeId);
   }
 
-  /** Announces this node's leader eligibility to its peers. */
+  /** Announces this node's leader eligibility to its peers. `stopping` is final. */
   setEligibility(eligibility: Eligibility): void {
-    if (eligibility === this.eligibility) return;
+    if (eligibility === this.eligibility || this.eligibility === eligibilities.stopping) return;
     this.eligibility = eligibility;
     for (const peer of this.connected.values()) this.sendEligibility(peer);
   }
@@ -466,6 +466,10 @@ export class ClusterMembership implements NodeReceiver {
   isEligible(storeId: StoreId): boolean {
     const other = this.peerEligibility.get(storeId) ?? eligibilities.eligible;
     return this.connected.has(storeId) && mayTakeOver(other, this.eligibility);
+  }
+
+  isStopping(storeId: StoreId): boolean {
+    return this.peerEligibility.get(storeId) === eligibilities.stopping;
   }
 
   /** Subscribes to peers connecting and disconnecting. Returns a function that unsubscribes. */

@@ -418,7 +418,7 @@ export class MemberService implements MembersAdmin {
   private async retry(attempt: () => Promise<unknown>, isObsolete?: () => boolean): Promise<void> {
     const { clock, timers } = this.deps;
     const until = clock.monotonicMs() + constants.memberActionMs;
-    for (let isInDoubt = false; ; ) {
+    for (let isInDoubt = false; ;) {
       try {
         await attempt();
         return;

@@ -3,7 +3,6 @@
  * placement. Nodes with `raft.*` and with `hashRouting.*` settings differ only in how they join.
  */
 
-import type { StoreId } from "../../common/base/brand.ts";
 import { constants } from "../../common/base/constants/index.ts";
 import type { Effects } from "../../common/base/effects.ts";
 import type { NodeLevels } from "../../common/base/feature-level.ts";
@@ -19,7 +18,7 @@ import type { ClusterView } from "../router/shard-routes.ts";
 import { type ClusterDeps, ClusterMembership, type ClusterOptions } from "./cluster.ts";
 import { memberLevels } from "./feature-levels.ts";
 import { startLeaderBalance } from "./leader-balance.ts";
-import type { Eligibility } from "./leader-eligibility.ts";
+import { type Eligibility, eligibilities } from "./leader-eligibility.ts";
 import {
   EligibilityManager,
   type LeadershipTransfer,
@@ -224,9 +223,8 @@ export class Network {
     await this.transport.start(this.link);
     cluster.run();
     this.startupCheck.start();
-    const isEligible = (storeId: StoreId) => cluster.isEligible(storeId);
     const onReached = () => map.refresh();
-    this.reconciler = new Reconciler({ ...deps, map, store, isEligible, onReached });
+    this.reconciler = new Reconciler({ ...deps, map, store, peers: cluster, onReached });
     const leaderTerm = () => {
       const [first] = shards;
       return first?.leads ? first.group.term : null;
@@ -308,6 +306,7 @@ export class Network {
     this.margins.stop();
     this.balance?.stop();
     this.eligibility.stop();
+    cluster.setEligibility(eligibilities.stopping);
     this.transfer ??= startLeadershipTransfer({ ...deps, cluster, eligibleOnly: false });
     const until = clock.monotonicMs() + constants.leaderTransferMs;
     while (this.transfer.isInProgress && clock.monotonicMs() < until) {

@@ -98,7 +98,10 @@ export class SimProcess implements ClusterMap, PlacementStore {
     new PlacementController({ ...deps, leaderTerm, measure, repairMs, concurrentMoves });
     this.reconciler = new Reconciler({
       ...deps,
-      isEligible: (id) => this.announcementOf(id)?.isDiskFull === false,
+      peers: {
+        isEligible: (id) => this.announcementOf(id)?.isDiskFull === false,
+        isStopping: () => false,
+      },
       onReached: () => this.announce(),
     });
     const host = new ReplicaHost({

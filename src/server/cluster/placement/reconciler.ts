@@ -22,8 +22,11 @@ export interface ReconcilerDeps extends Pick<Effects, "timers" | "logger"> {
   readonly shards: readonly (Shard | null)[];
   readonly map: ClusterMap;
   readonly store: Pick<PlacementStore, "read">;
-  /** Returns whether a peer may take over leadership. */
-  readonly isEligible: (storeId: StoreId) => boolean;
+  readonly peers: {
+    /** Returns whether a peer may take over leadership. */
+    isEligible(storeId: StoreId): boolean;
+    isStopping(storeId: StoreId): boolean;
+  };
   /** Called when a shard has reached its assignment. */
   readonly onReached: () => void;
 }
@@ -172,10 +175,11 @@ export class Reconciler {
     { version }: ShardAssignment,
     { behind }: Leadership,
   ): LedGroup {
-    const { map, isEligible } = this.deps;
+    const { map, peers } = this.deps;
     const { membership, progress, commitIndex } = group.status();
     const caughtUp = progress.filter(({ id, state, match }) => {
       if (id === group.selfId) return true;
+      if (peers.isStopping(id)) return false;
       // A node with an older table may be about to drop the replica.
       if ((map.announcementOf(id)?.tableVersion ?? 0) < version || group.isInactive(id))
         return false;
@@ -184,7 +188,7 @@ export class Reconciler {
       return state === "replicate" && match + constants.caughtUpEntries >= commitIndex;
     });
     const { voters, learners } = membership;
-    const eligible = voters.filter((id) => isEligible(id));
+    const eligible = voters.filter((id) => peers.isEligible(id));
     return {
       leader: group.selfId,
       voters,

@@ -18,7 +18,12 @@ function tableOf(lab: Lab, version: number, nodes: readonly LabNode[]): Placemen
 }
 
 /** Starts a node's reconciler with one table, while shard 0 holds `stored`. */
-function reconcile(node: LabNode, table: PlacementTable, stored = () => table): Reconciler {
+function reconcile(
+  node: LabNode,
+  table: PlacementTable,
+  stored = () => table,
+  isStopping = () => false,
+): Reconciler {
   const map = {
     table,
     adopt(newer: PlacementTable) {
@@ -31,7 +36,7 @@ function reconcile(node: LabNode, table: PlacementTable, stored = () => table): 
     shards: node.shards,
     map,
     store: { read: async () => stored() },
-    isEligible: () => true,
+    peers: { isEligible: () => true, isStopping },
     onReached: () => undefined,
     timers: node.life,
     logger: quiet,
@@ -60,6 +65,18 @@ test("a shard with one replica moves to another node, which then needs no other"
   for (const node of lab.nodes) node.crash();
   lab.start(to, null, () => undefined);
   await lab.until("the new replica leads alone", () => to.router !== null && to.shard.leads);
+});
+
+test("a node that is shutting down does not become a voter", async () => {
+  const lab = await Lab.bootstrap(1);
+  const [from, to] = [lab.nodes[0] as LabNode, await addEmpty(lab)];
+  let isStopping = true;
+  reconcile(from, tableOf(lab, 2, [to]), undefined, () => isStopping);
+  const { group } = from.shard;
+  await pass(lab, 2_000);
+  deepEqual(group.status().membership.learners, [to.storeId]);
+  isStopping = false;
+  await lab.until("it votes", () => group.status().membership.voters.includes(to.storeId));
 });
 
 test("a leader changes nothing by a table that is older than the stored one", async () => {

@@ -138,6 +138,15 @@ describe("a node that is not eligible to lead", () => {
     assert.deepEqual(sent(nodeFrames.eligibility), [2, 3, 4, 2, 3, 4]);
   });
 
+  test("does not become eligible again once it is stopping", () => {
+    const { cluster, sent } = start();
+    cluster.setEligibility(eligibilities.stopping);
+    cluster.setEligibility(eligibilities.eligible);
+    assert.deepEqual(sent(nodeFrames.eligibility), [2]);
+    cluster.frame(n2.storeId, nodeFrames.eligibility, Buffer.of(eligibilities.stopping));
+    assert.ok(cluster.isStopping(n2.storeId) && !cluster.isEligible(n2.storeId));
+  });
+
   test("stays ineligible until it announces otherwise or reconnects", () => {
     const { cluster } = start();
     assert.equal(cluster.isEligible(n2.storeId), true);
