@@ -3,9 +3,8 @@
  * examples of its reference. Installs the packages of requirements.txt from PyPI.
  */
 import assert from "node:assert/strict";
-import { execFile, spawnSync } from "node:child_process";
+import { execFile } from "node:child_process";
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -40,17 +39,6 @@ const pytest = `${pytestWithPlugins} -p no:django`;
 const timeoutMs = 300_000;
 const stepExamples = ["approval.py", "fan_out.py", "squares.py", "videos.py"];
 let server: Server;
-
-/** Django needs Python 3.12. .ci/install-tools puts one into the cache if the system's is older. */
-const cache = process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache");
-const recentPython = ["python3", join(cache, "quorumq-python/bin/python3")].find(
-  (name) => spawnSync(name, ["-c", "import sys; assert sys.version_info >= (3, 12)"]).status === 0,
-);
-const needsRecentPython = requires({
-  name: "Python 3.12 or later",
-  isPresent: recentPython !== undefined,
-  isOptional: !program("micromamba").isPresent,
-});
 
 /** Starts a shell command in the virtual environment. `ended` never rejects. */
 function launch(command: string, cwd: string, more: Env = {}) {
@@ -177,7 +165,7 @@ function describeOutbox(): void {
     });
   });
 
-  test("Django's task backend", needsRecentPython, async () => {
+  test("Django's task backend", async () => {
     const cwd = await createDjangoProject("django-outbox", "shop/registration.py");
     const { hostname: HOST, port: PORT, username: USER } = new URL(postgres.url());
     const database = { ENGINE: "django.db.backends.postgresql", NAME: "shop", HOST, PORT, USER };
@@ -196,8 +184,10 @@ function describeOutbox(): void {
 
 describe("the Python client", requires(program("python3")), () => {
   before(async () => {
-    server = await startServer(join(directory.path, "data"), { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
-    await run(`${recentPython ?? "python3"} -m venv ${environment}`);
+    server = await startServer(join(directory.path, "data"), {
+      QUORUMQ_STORAGE_NUM_SHARDS: "4",
+    });
+    await run(`python3 -m venv ${environment}`);
     const pinned = `--quiet --no-compile --requirement ${join(here, "requirements.txt")}`;
     await run(`${blocks.take("sh", "pip install").trim()} ${pinned}`, root);
   });
@@ -314,7 +304,7 @@ describe("the Python client", requires(program("python3")), () => {
       await run("python -m unittest test_sentry", writeExamples("sentry", "tracking.py"));
     });
 
-    test("the Django recipe", needsRecentPython, async () => {
+    test("the Django recipe", async () => {
       const cwd = await createDjangoProject("django", "shop/accounts.py");
       const env = { DJANGO_SETTINGS_MODULE: "config.settings" };
       await withWorker(launch(blocks.take("sh", "quorumq_worker"), cwd), () =>
@@ -346,7 +336,7 @@ describe("the Python client", requires(program("python3")), () => {
     ];
     const examples = writeExamples("typed", ...names);
     const paths = `quorumq ${join(here, "typed_usage.py")} ${examples}`;
-    await run(`mypy --python-version 3.10 --cache-dir /dev/null ${paths}`, source);
+    await run(`mypy --cache-dir /dev/null ${paths}`, source);
   });
 
   test("the retry rules are those of the error table", async () => {
@@ -360,5 +350,5 @@ describe("the Python client", requires(program("python3")), () => {
     assert.deepEqual(retried.trim().split(" "), [...expected, "unavailable"].sort());
   });
 
-  test("every example has a test", needsRecentPython, () => assert.deepEqual(blocks.left(), []));
+  test("every example has a test", () => assert.deepEqual(blocks.left(), []));
 });

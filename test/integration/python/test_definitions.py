@@ -6,12 +6,18 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
+from typing import TYPE_CHECKING
 
 import pytest
 from support import DEADLINE
 
 from quorumq import AsyncClient, Client, QuorumQError, TaskFailedError, define_task, task
 from quorumq._transport import Transport
+
+if TYPE_CHECKING:
+    from decimal import Decimal
+
+    from quorumq import Context
 
 START = datetime(2030, 1, 1, tzinfo=timezone.utc)
 HOUR = timedelta(hours=1)
@@ -64,6 +70,24 @@ def test_what_cannot_be_published_is_refused(client):
     changing = define_task("a", payload=Stamped, schedules={"s": {"every_seconds": 5}})
     with pytest.raises(ValueError, match=r"a: schedules\.s: .*computed anew"):
         client.definitions.publish([changing])
+
+
+def test_annotations_may_name_later_types_and_those_that_only_mypy_imports(quorumq_server):
+    def undo(payload: Later, context: Context): ...
+
+    def price(rate: Decimal | None = None):
+        return 5
+
+    @task("deferred", on_cancel=undo)
+    def deferred(payload: Later, context: Context = None) -> list[Later]:
+        return [Later(payload.count * context.step.run("price", price))]
+
+    @dataclass
+    class Later:
+        count: int
+
+    quorumq_server.serve(deferred)
+    assert quorumq_server.client.tasks.enqueue(deferred, Later(2)).result() == [Later(10)]
 
 
 def test_an_unpublished_definition_holds_for_its_producers(client):

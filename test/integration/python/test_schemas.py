@@ -33,7 +33,7 @@ from pydantic import (
     model_validator,
 )
 from pydantic.alias_generators import to_camel
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from quorumq import Context, define_task
 from quorumq._definition import takes_context

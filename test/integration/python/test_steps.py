@@ -1837,8 +1837,7 @@ class AsyncStepTest(StepCase):
             "gather": lambda *calls: asyncio.gather(*calls, return_exceptions=True),
             "wait": lambda *calls: asyncio.wait(map(asyncio.create_task, calls)),
         }
-        if sys.version_info >= (3, 11):
-            combinators["group"] = in_group
+        combinators["group"] = in_group
 
         async def handler(payload, context):
             async def wait(name):
@@ -1963,8 +1962,7 @@ class AsyncStepTest(StepCase):
             "wait_for": lambda call: asyncio.wait_for(call, DEADLINE),
             "wait": in_wait,
         }
-        if sys.version_info >= (3, 11):
-            forms["timeout"] = in_timeout
+        forms["timeout"] = in_timeout
 
         async def handler(payload, context):
             if payload == "inside":

@@ -80,6 +80,7 @@ class ValueTest(unittest.TestCase):
         for value in [
             (1, [(2,)], Point(3)),
             {1: "a", (2, 3): {4}, Code.NSF: frozenset([5])},
+            frozendict(a=frozendict({1: 2})),
             [2**53, -(10**30), float("nan"), float("-inf"), b"\xff", bytearray(b"a")],
             [Decimal("1.50"), UUID(int=7), Path("/a"), Counter("aab"), Mode.READ | Mode.WRITE],
             [date.min, time(1, 2, 3, 4), timedelta(-1, 2, 3), datetime.max],

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from typing_extensions import assert_type
+from typing import assert_type
 
 from quorumq import (
     AsyncClient,

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from . import _calls
-from ._definition import NewTask, R
+from ._definition import NewTask
 from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import run_blocking
 from ._namespace import blocking_items, items_of
@@ -115,7 +115,7 @@ class _BatchHandle:
 class BatchHandle(_BatchHandle):
     """Refers to a batch. Its calls raise QuorumQError."""
 
-    def add(self, tasks: Iterable[NewTask[R] | Mapping[str, Any]]) -> list[TaskHandle[R]]:
+    def add[R = Any](self, tasks: Iterable[NewTask[R] | Mapping[str, Any]]) -> list[TaskHandle[R]]:
         """Like `enqueue_many`. A task fails with `batch_closed` unless the batch is open."""
         members = [self._member(one) for one in tasks]
         results = run_blocking(_calls.enqueue_many(self._transport, members))
@@ -153,7 +153,7 @@ class BatchHandle(_BatchHandle):
 class AsyncBatchHandle(_BatchHandle):
     """Like BatchHandle, for asyncio."""
 
-    async def add(
+    async def add[R = Any](
         self,
         tasks: Iterable[NewTask[R] | Mapping[str, Any]]
         | AsyncIterable[NewTask[R] | Mapping[str, Any]],

@@ -17,7 +17,7 @@ from ._context import AttemptState, current_attempt, current_step
 from ._errors import TaskSuspended
 from ._step_log import Call
 
-Waiter: TypeAlias = "asyncio.Future[Any]"
+Waiter: TypeAlias = asyncio.Future[Any]
 
 # Iterations of an event loop in which a result passes through nested tasks, `gather` and `wait`.
 _TURNS = 16
@@ -94,7 +94,7 @@ class Tasks:
     is_async = True
     quiet_seconds = 0.0
 
-    def __init__(self, root: "asyncio.Task[None]", state: AttemptState) -> None:
+    def __init__(self, root: asyncio.Task[None], state: AttemptState) -> None:
         self._root = root
         self._state = state
 
@@ -151,8 +151,8 @@ class Tasks:
         outers = (inspect.getclosurevars(one).nonlocals.get("outer") for one in gathers)
         return any(one is None or one.done() for one in outers)
 
-    def _tasks(self) -> list["asyncio.Task[Any]"]:
-        return [one for one in asyncio.all_tasks() if self._owns(_context_of(one))]
+    def _tasks(self) -> list[asyncio.Task[Any]]:
+        return [one for one in asyncio.all_tasks() if self._owns(one.get_context())]
 
     def _has_timer(self) -> bool | None:
         """None if the event loop does not tell, like uvloop."""
@@ -172,14 +172,6 @@ def _retrieve(future: Waiter) -> None:
     """Keeps asyncio from logging an exception that only the next execution will look at."""
     if not future.cancelled():
         future.exception()
-
-
-def _context_of(task: "asyncio.Task[Any]") -> contextvars.Context:
-    if hasattr(task, "get_context"):  # Python 3.12
-        context: contextvars.Context = task.get_context()
-        return context
-    found = (one for one in gc.get_referents(task) if type(one) is contextvars.Context)
-    return next(found, None) or getattr(task, "_context", contextvars.Context())
 
 
 def _walk(roots: Iterable[Waiter]) -> Iterator[tuple[Waiter, Iterable[Waiter] | None]]:
@@ -214,12 +206,12 @@ def _parts_of(future: Waiter) -> Iterable[Waiter] | None:
     return [one for one in parts or () if not one.done()] or None
 
 
-def _waiter_of(task: "asyncio.Task[Any]") -> "Waiter | None":
+def _waiter_of(task: asyncio.Task[Any]) -> Waiter | None:
     waiter = getattr(task, "_fut_waiter", None)
     return None if waiter is None or waiter.done() else waiter
 
 
-def _coroutines_of(task: "asyncio.Task[Any]") -> list[Any]:
+def _coroutines_of(task: asyncio.Task[Any]) -> list[Any]:
     """From the outermost."""
     chain, coroutine = [], task.get_coro()
     while isinstance(coroutine, CoroutineType):
@@ -228,18 +220,18 @@ def _coroutines_of(task: "asyncio.Task[Any]") -> list[Any]:
     return chain
 
 
-def _place_of(task: "asyncio.Task[Any]") -> tuple[str, str]:
+def _place_of(task: asyncio.Task[Any]) -> tuple[str, str]:
     """The module and the function in which a task waits."""
     for coroutine in _coroutines_of(task)[-1:]:
         return coroutine.cr_frame.f_globals.get("__name__", ""), coroutine.cr_code.co_name
     return "", ""
 
 
-def _locals_of(task: "asyncio.Task[Any]") -> Any:
+def _locals_of(task: asyncio.Task[Any]) -> Any:
     return _coroutines_of(task)[-1].cr_frame.f_locals
 
 
-def _has_timeout(task: "asyncio.Task[Any]") -> bool:
+def _has_timeout(task: asyncio.Task[Any]) -> bool:
     is_in_wait = _place_of(task) in (("asyncio.tasks", "_wait"), ("asyncio.tasks", "wait_for"))
     if is_in_wait and _locals_of(task).get("timeout") is not None:
         return True

@@ -52,12 +52,12 @@ class Created:
     signals: Signals | None = None
 
 
-def known_task(task: "str | TaskDefinition[Any, Any]", task_id: str) -> Created:
+def known_task(task: str | TaskDefinition[Any, Any], task_id: str) -> Created:
     definition = definition_of(task)
     return Created(task_id, definition.schemas[1], signals=definition.signals)
 
 
-def definition_of(task: "str | TaskDefinition[Any, Any]") -> TaskDefinition[Any, Any]:
+def definition_of(task: str | TaskDefinition[Any, Any]) -> TaskDefinition[Any, Any]:
     return task if isinstance(task, TaskDefinition) else TaskDefinition(task)
 
 

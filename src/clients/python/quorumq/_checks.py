@@ -3,13 +3,13 @@
 import json
 import re
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, TypeAlias, get_args
 
 from . import _kit
 from ._errors import QuorumQError
 from ._options import DELAY_SECONDS_MAX, BackoffPolicy, encode_json
-from ._records import Json, parse_time
+from ._records import Json
 
 Rule: TypeAlias = tuple[str, Callable[[Any], object]]
 """What a value must be, and the test for it."""
@@ -39,7 +39,8 @@ def _choice(*choices: str) -> Rule:
 
 
 def _is_near(time: str) -> bool:
-    return time >= "1970" and parse_time(time) <= _kit.now() + timedelta(seconds=DELAY_SECONDS_MAX)
+    latest = _kit.now() + timedelta(seconds=DELAY_SECONDS_MAX)
+    return time >= "1970" and datetime.fromisoformat(time) <= latest
 
 
 def _are_attributes(given: Json) -> bool:

@@ -3,16 +3,14 @@
 import ssl
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeAlias, overload
-
-from typing_extensions import Self, Unpack
+from typing import Any, Self, Unpack, overload
 
 from . import _calls
 from ._batches import AsyncBatches, Batches
 from ._calls import definition_of, known_task
 from ._cluster import Cluster, OnMissingShards, Token
 from ._codec import Codec
-from ._definition import NewTask, P, R, TaskDefinition
+from ._definition import NewTask, TaskDefinition
 from ._engine import Engine
 from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import AsyncIO, BlockingIO, Tls, run_blocking
@@ -29,7 +27,7 @@ from ._transport import Transport
 from ._worker import AsyncWorker, Worker, handlers_of
 from ._workflows import AsyncWorkflows, Workflows
 
-_NewTasks: TypeAlias = Iterable[NewTask[R] | Mapping[str, Any]]
+type _NewTasks[R] = Iterable[NewTask[R] | Mapping[str, Any]]
 
 
 class Tasks:
@@ -39,7 +37,7 @@ class Tasks:
         self._transport = transport
 
     @overload
-    def enqueue(
+    def enqueue[P = Any, R = Any](
         self, task: TaskDefinition[P, R], payload: P, **options: Unpack[EnqueueOptions]
     ) -> TaskHandle[R]: ...
     @overload
@@ -47,7 +45,7 @@ class Tasks:
         self, task: str, payload: object, **options: Unpack[EnqueueOptions]
     ) -> TaskHandle[Any]: ...
     @overload
-    def enqueue(
+    def enqueue[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -78,9 +76,11 @@ class Tasks:
         return TaskHandle(self._transport, run_blocking(_calls.enqueue(self._transport, new)))
 
     @overload
-    def enqueue_many(self, tasks: _NewTasks[R]) -> list[TaskHandle[R]]: ...
+    def enqueue_many[R = Any](self, tasks: _NewTasks[R]) -> list[TaskHandle[R]]: ...
     @overload
-    def enqueue_many(self, tasks: _NewTasks[R], *, tx: object) -> list[OutboxHandle[R]]: ...
+    def enqueue_many[R = Any](
+        self, tasks: _NewTasks[R], *, tx: object
+    ) -> list[OutboxHandle[R]]: ...
     def enqueue_many(self, tasks: Any, *, tx: object = NO_TX) -> Any:
         """Creates any number of tasks, each from `with_` or a dict with queue, payload and options.
 
@@ -95,9 +95,11 @@ class Tasks:
         return handles_of(TaskHandle, self._transport, results)
 
     @overload
-    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]: ...
+    def handle[R = Any](
+        self, task: str | TaskDefinition[Any, R], task_id: str
+    ) -> TaskHandle[R]: ...
     @overload
-    def handle(
+    def handle[R = Any](
         self, task: str | TaskDefinition[Any, R], *, idempotency_key: str
     ) -> OutboxHandle[R]: ...
     def handle(self, task: Any, task_id: Any = None, *, idempotency_key: Any = None) -> Any:
@@ -188,7 +190,7 @@ class AsyncTasks:
         self._transport = transport
 
     @overload
-    async def enqueue(
+    async def enqueue[P = Any, R = Any](
         self, task: TaskDefinition[P, R], payload: P, **options: Unpack[EnqueueOptions]
     ) -> AsyncTaskHandle[R]: ...
     @overload
@@ -196,7 +198,7 @@ class AsyncTasks:
         self, task: str, payload: object, **options: Unpack[EnqueueOptions]
     ) -> AsyncTaskHandle[Any]: ...
     @overload
-    async def enqueue(
+    async def enqueue[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -222,11 +224,11 @@ class AsyncTasks:
         return AsyncTaskHandle(self._transport, await _calls.enqueue(self._transport, new))
 
     @overload
-    async def enqueue_many(
+    async def enqueue_many[R = Any](
         self, tasks: _NewTasks[R] | AsyncIterable[NewTask[R] | Mapping[str, Any]]
     ) -> list[AsyncTaskHandle[R]]: ...
     @overload
-    async def enqueue_many(
+    async def enqueue_many[R = Any](
         self, tasks: _NewTasks[R] | AsyncIterable[NewTask[R] | Mapping[str, Any]], *, tx: object
     ) -> list[AsyncOutboxHandle[R]]: ...
     async def enqueue_many(self, tasks: Any, *, tx: object = NO_TX) -> Any:
@@ -238,9 +240,11 @@ class AsyncTasks:
         return handles_of(AsyncTaskHandle, self._transport, results)
 
     @overload
-    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]: ...
+    def handle[R = Any](
+        self, task: str | TaskDefinition[Any, R], task_id: str
+    ) -> AsyncTaskHandle[R]: ...
     @overload
-    def handle(
+    def handle[R = Any](
         self, task: str | TaskDefinition[Any, R], *, idempotency_key: str
     ) -> AsyncOutboxHandle[R]: ...
     def handle(self, task: Any, task_id: Any = None, *, idempotency_key: Any = None) -> Any:

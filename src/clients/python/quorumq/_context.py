@@ -59,9 +59,9 @@ class AbortSignal:
             raise TaskAborted(reason) if self._error is None else self._error()
 
 
-current_attempt: ContextVar["AttemptState"] = ContextVar("quorumq_attempt")
+current_attempt: ContextVar[AttemptState] = ContextVar("quorumq_attempt")
 """Marks the asyncio tasks of a handler."""
-current_step: ContextVar["StepAttempt | None"] = ContextVar("quorumq_step", default=None)
+current_step: ContextVar[StepAttempt | None] = ContextVar("quorumq_step", default=None)
 
 
 class AttemptState:
@@ -113,7 +113,7 @@ class Context:
         """The logger `quorumq.task`, with `task_id`, `queue` and `attempt` in each record."""
 
     @property
-    def step(self) -> "Steps":
+    def step(self) -> Steps:
         """Durable steps, sleeps, signals and child tasks. See AsyncContext for async handlers."""
         if self._state.steps is None:
             raise RuntimeError("steps are available only in a handler that a worker runs")
@@ -184,4 +184,4 @@ class AsyncContext(Context):
     if TYPE_CHECKING:
 
         @property
-        def step(self) -> "AsyncSteps": ...  # type: ignore[override]
+        def step(self) -> AsyncSteps: ...  # type: ignore[override]

@@ -25,7 +25,7 @@ class DefinitionOptions(EnqueueOptions, total=False):
     queue: DeclaredQueue
     limit: DeclaredLimit | Sequence[DeclaredLimit]
     schedules: Mapping[str, DeclaredSchedule]
-    after: "Mapping[str, TaskDefinition[Any, Any]]"
+    after: "Mapping[str, TaskDefinition[Any, Any]]"  # noqa: UP037 (read before that class exists)
     """The definitions whose results the handler needs, by their names in the workflow."""
 
 

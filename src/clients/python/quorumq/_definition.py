@@ -3,22 +3,18 @@
 import copy
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from types import SimpleNamespace
-from typing import Any, Generic, Protocol, get_type_hints, overload
-
-from typing_extensions import TypeVar, Unpack
+from typing import Any, Protocol, Unpack, get_type_hints, overload
 
 from ._context import AsyncContext, Context
 from ._declaration import NOTHING, Declaration, DefinitionOptions, TaskBefore
 from ._errors import TaskFailedError
 from ._options import EnqueueOptions
 from ._schema import Schema
-
-P = TypeVar("P", default=Any)
-R = TypeVar("R", default=Any)
 
 _QUEUE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,128}")
 _CONTEXT_TYPE = re.compile(r"\b(Async)?Context\b")
@@ -53,7 +49,7 @@ class Hooks:
                 continue
             arguments = ("payload", "context", "error")[:count]
             try:
-                inspect.signature(hook).bind(*arguments)
+                signature_of(hook).bind(*arguments)
             except TypeError:
                 raise TypeError(f"{name}: must take ({', '.join(arguments)})") from None
             if inspect.iscoroutinefunction(hook) != inspect.iscoroutinefunction(handler):
@@ -61,13 +57,13 @@ class Hooks:
 
 
 @dataclass(frozen=True)
-class NewTask(Generic[R]):
+class NewTask[R = Any]:
     """A validated task for `enqueue_many`, a schedule or a workflow, from `with_`."""
 
     fields: Mapping[str, Any]
     result_schema: Schema
     signals: Signals | None
-    definition: "TaskDefinition[Any, R]"
+    definition: TaskDefinition[Any, R]
     has_own_key: bool
     """Whether its idempotency key comes from the call."""
     payload_pattern: Any = None
@@ -83,7 +79,7 @@ class NewTask(Generic[R]):
             raise ValueError(f"{queue}: runs after {name}, so it must be part of a workflow")
 
 
-class TaskDefinition(Generic[P, R]):
+class TaskDefinition[P = Any, R = Any]:
     """A kind of task with payload type P and result type R. See `task` and `define_task`."""
 
     def __init__(
@@ -136,7 +132,7 @@ class TaskDefinition(Generic[P, R]):
         *,
         on_cancel: Callable[[Any, Any], object] | None = None,
         on_failure: Callable[[Any, Any, TaskFailedError], object] | None = None,
-    ) -> "TaskDefinition[P, R]":
+    ) -> TaskDefinition[P, R]:
         """Returns the same definition with a handler, whose annotations supply missing types."""
 
         def types() -> tuple[Any, Any]:
@@ -161,9 +157,14 @@ def check_queue_name(name: object) -> None:
         raise ValueError(f"queue: must have 1 to 128 letters, digits or ._:-, not {name!r}")
 
 
+def signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Leaves annotations unresolved that name a later type, or one that only mypy imports."""
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
+
+
 def takes_context(handler: Callable[..., Any]) -> bool:
     """Raises TypeError unless the handler accepts (payload) or (payload, context)."""
-    signature = inspect.signature(handler)
+    signature = signature_of(handler)
     for arguments in (("payload", "context"), ("payload",)):
         try:
             signature.bind(*arguments)
@@ -184,7 +185,7 @@ def _is_for_context(parameter: inspect.Parameter) -> bool:
 
 def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:
     """Resolves only these two annotations: others may name types that only mypy imports."""
-    signature = inspect.signature(handler)
+    signature = signature_of(handler)
     first = next(iter(signature.parameters.values()))
     given = {"payload": first.annotation, "result": signature.return_annotation}
     hints = get_type_hints(
@@ -197,15 +198,19 @@ def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:
 
 class _Decorator(Protocol):
     @overload
-    def __call__(
+    def __call__[P = Any, R = Any](
         self, handler: Callable[[P, AsyncContext], Awaitable[R]], /
     ) -> TaskDefinition[P, R]: ...
     @overload
-    def __call__(self, handler: Callable[[P], Awaitable[R]], /) -> TaskDefinition[P, R]: ...
+    def __call__[P = Any, R = Any](
+        self, handler: Callable[[P], Awaitable[R]], /
+    ) -> TaskDefinition[P, R]: ...
     @overload
-    def __call__(self, handler: Callable[[P, Context], R], /) -> TaskDefinition[P, R]: ...
+    def __call__[P = Any, R = Any](
+        self, handler: Callable[[P, Context], R], /
+    ) -> TaskDefinition[P, R]: ...
     @overload
-    def __call__(self, handler: Callable[[P], R], /) -> TaskDefinition[P, R]: ...
+    def __call__[P = Any, R = Any](self, handler: Callable[[P], R], /) -> TaskDefinition[P, R]: ...
 
 
 def task(
@@ -234,7 +239,7 @@ def task(
     return define
 
 
-def define_task(
+def define_task[P = Any, R = Any](
     name: str,
     *,
     payload: type[P] | None = None,

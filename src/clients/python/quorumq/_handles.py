@@ -1,19 +1,16 @@
 """The blocking and the asyncio handle of a task."""
 
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Generic, TypeVar
+from typing import Any
 
 from . import _calls
 from ._calls import Created
-from ._definition import R
 from ._errors import BulkError, QuorumQError
 from ._io import run_blocking
 from ._options import Duration
 from ._output import OutputChunk, chunks_of
 from ._records import SentSignal, Task
 from ._transport import Request, Transport
-
-H = TypeVar("H", bound="_Handle")
 
 _OUTPUT_POLL_SECONDS = 0.2
 
@@ -48,7 +45,7 @@ class _Handle:
         )
 
 
-class TaskHandle(_Handle, Generic[R]):
+class TaskHandle[R = Any](_Handle):
     """Refers to a task whose result has the type R."""
 
     def result(self, timeout_seconds: Duration | None = None) -> R:
@@ -79,7 +76,7 @@ class TaskHandle(_Handle, Generic[R]):
         return run_blocking(self._signal(name, payload, signal_id))
 
 
-class AsyncTaskHandle(_Handle, Generic[R]):
+class AsyncTaskHandle[R = Any](_Handle):
     """Like TaskHandle, for asyncio."""
 
     async def result(self, timeout_seconds: Duration | None = None) -> R:
@@ -105,7 +102,7 @@ class AsyncTaskHandle(_Handle, Generic[R]):
         return await self._signal(name, payload, signal_id)
 
 
-def handles_of(
+def handles_of[H: _Handle](
     kind: type[H], transport: Transport, results: Sequence[Created | QuorumQError]
 ) -> list[H]:
     handles = [kind(transport, one) if isinstance(one, Created) else one for one in results]

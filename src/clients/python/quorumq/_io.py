@@ -13,11 +13,9 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import httpx
-
-T = TypeVar("T")
 
 logger = logging.getLogger("quorumq")
 
@@ -82,7 +80,7 @@ class IO(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         """Calls a function that may block."""
 
     async def close(self) -> None: ...
@@ -112,7 +110,7 @@ class BlockingIO:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         return function()
 
     async def close(self) -> None:
@@ -122,7 +120,7 @@ class BlockingIO:
             pool[1].close()
 
 
-def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that awaits only BlockingIO."""
     try:
         coroutine.send(None)
@@ -169,7 +167,7 @@ class AsyncIO:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         return await asyncio.to_thread(function)
 
     async def close(self) -> None:

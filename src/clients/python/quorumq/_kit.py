@@ -1,13 +1,13 @@
 """What the client knows of a test server (testing.py), which takes over all clients and workers."""
 
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from .testing import TestServer
 
-current: "TestServer | None" = None
+current: TestServer | None = None
 
 
 def now() -> datetime:
-    return datetime.now(timezone.utc) if current is None else current.now()
+    return datetime.now(UTC) if current is None else current.now()

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
 from . import _kit
@@ -14,7 +15,7 @@ from ._calls import step_path, task_path
 from ._definition import TaskDefinition
 from ._errors import AbortReason, FailTask, QuorumQError
 from ._options import encode_json
-from ._records import Json, parse_time
+from ._records import Json
 from ._runner import Execution
 from ._settlement import ABANDON, Settlement, failure, is_shutdown, plain_failure
 from ._step_batcher import StepBatcher
@@ -59,7 +60,7 @@ class Lease:
     def __init__(
         self,
         batcher: StepBatcher,
-        parked: dict[str, "Lease"],
+        parked: dict[str, Lease],
         execution: Execution,
         time_limit: float | None,
     ) -> None:
@@ -75,7 +76,8 @@ class Lease:
         self._name = f"task {task.id} of the queue {task.queue}"
         self.time_limit: float | None = task.raw.get("timeLimitSeconds", time_limit)
         # Both times are from the server's clock.
-        self._seconds = (parse_time(task.raw["leaseUntil"]) - task.updated_at).total_seconds()
+        until = datetime.fromisoformat(task.raw["leaseUntil"])
+        self._seconds = (until - task.updated_at).total_seconds()
         self.started_at = self._renewed_at = time.monotonic()
         self._is_lost = False
         self.loop = asyncio.get_running_loop()

@@ -3,8 +3,7 @@
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
 from datetime import datetime
-
-from typing_extensions import Unpack
+from typing import Unpack
 
 from ._namespace import Namespace, blocking, blocking_list, items_of, parse, path_of
 from ._records import Json

@@ -5,18 +5,15 @@ import functools
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Concatenate, ParamSpec, TypeVar, get_args, get_origin
+from typing import Any, Concatenate, get_args, get_origin
 from urllib.parse import quote, urlencode
 
 from ._errors import QuorumQError
 from ._io import run_blocking
 from ._options import camel_case, encode_json
-from ._records import Json, parse_time
+from ._records import Json
 from ._settings import decode_settings, encode_settings
 from ._transport import Request, Transport, backoff_seconds
-
-T = TypeVar("T")
-A = ParamSpec("A")
 
 # A change may involve every shard.
 _CHANGE_PATIENCE_SECONDS = 10
@@ -67,7 +64,7 @@ class Namespace:
         return decode_settings(kind, record), {"if-match": etag}
 
 
-def blocking(
+def blocking[**A, T](
     method: Callable[Concatenate[Any, A], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Any, A], T]:
     """Derives a blocking method from one that calls no other public method."""
@@ -79,7 +76,7 @@ def blocking(
     return call
 
 
-def blocking_list(
+def blocking_list[**A, T](
     method: Callable[Concatenate[Any, A], AsyncIterator[T]],
 ) -> Callable[Concatenate[Any, A], Iterator[T]]:
     """Like `blocking`, for a method that returns an asynchronous iterator."""
@@ -91,7 +88,7 @@ def blocking_list(
     return call
 
 
-def blocking_items(items: AsyncIterator[T]) -> Iterator[T]:
+def blocking_items[T](items: AsyncIterator[T]) -> Iterator[T]:
     async def take() -> T | None:
         return await anext(items, None)
 
@@ -125,7 +122,7 @@ async def items_of(
         query["cursor"] = page["cursor"]
 
 
-def parse(kind: type[T], record: Json) -> T:
+def parse[T](kind: type[T], record: Json) -> T:
     """Converts a response to a dataclass with the same names in snake case, and perhaps `raw`."""
     fields = dataclasses.fields(kind)  # type: ignore[arg-type]
     record = {**record, "raw": record}
@@ -140,7 +137,7 @@ def _convert(kind: Any, value: Any) -> Any:
     if value is None:
         return False if kind is bool else None
     if datetime in (kind, *get_args(kind)):
-        return parse_time(value)
+        return datetime.fromisoformat(value)
     if isinstance(kind, type) and dataclasses.is_dataclass(kind):
         return parse(kind, value)
     return decode_settings(kind, value) if hasattr(kind, "__total__") else value

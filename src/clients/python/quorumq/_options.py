@@ -5,7 +5,7 @@ import json
 import math
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, TypeAlias, TypedDict
 
 Duration: TypeAlias = float | str | timedelta
@@ -168,7 +168,7 @@ def encode_time(name: str, value: object) -> str:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise ValueError(f"{name}: must be a datetime with a time zone, not {value!r}")
     # As in the TypeScript SDK, because the text is part of a definition's version.
-    rounded_up = value.astimezone(timezone.utc) + timedelta(microseconds=-value.microsecond % 1000)
+    rounded_up = value.astimezone(UTC) + timedelta(microseconds=-value.microsecond % 1000)
     return rounded_up.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 

@@ -2,11 +2,11 @@
 
 import time
 from collections.abc import AsyncIterator, Iterator
-from typing import Any, Generic, NoReturn
+from typing import Any, NoReturn
 
 from . import _calls, _kit
 from ._calls import Created
-from ._definition import NewTask, R, TaskDefinition
+from ._definition import NewTask, TaskDefinition
 from ._errors import QuorumQError
 from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import run_blocking
@@ -73,7 +73,7 @@ class _OutboxHandle:
         return await _calls.result(self._transport, created, timeout)
 
 
-class OutboxHandle(_OutboxHandle, Generic[R]):
+class OutboxHandle[R = Any](_OutboxHandle):
     """A task that was enqueued with `tx`. After the commit, each method waits for `created`."""
 
     def created(self, timeout_seconds: Duration | None = None) -> TaskHandle[R]:
@@ -102,7 +102,7 @@ class OutboxHandle(_OutboxHandle, Generic[R]):
         return self.created().signal(name, payload, signal_id=signal_id)
 
 
-class AsyncOutboxHandle(_OutboxHandle, Generic[R]):
+class AsyncOutboxHandle[R = Any](_OutboxHandle):
     """Like OutboxHandle, for asyncio."""
 
     async def created(self, timeout_seconds: Duration | None = None) -> AsyncTaskHandle[R]:

@@ -25,7 +25,7 @@ class ExceptionInfo:
     type: str
     message: str
     stack: str
-    causes: tuple["ExceptionInfo", ...]
+    causes: tuple[ExceptionInfo, ...]
     """Outermost first."""
 
 
@@ -206,13 +206,8 @@ class BatchResult(Outcome):
     queue: str
 
 
-def parse_time(text: str) -> datetime:
-    # Python 3.10 does not parse the suffix Z.
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
-
-
 def _time_of(record: Json, name: str) -> datetime | None:
-    return parse_time(record[name]) if name in record else None
+    return datetime.fromisoformat(record[name]) if name in record else None
 
 
 def _stored(record: Json, name: str) -> Any:
@@ -263,8 +258,8 @@ def _parse_attempt(record: Json) -> Attempt:
     return Attempt(
         number=record["number"],
         worker_id=record["workerId"],
-        started_at=parse_time(record["startedAt"]),
-        finished_at=parse_time(record["finishedAt"]),
+        started_at=datetime.fromisoformat(record["startedAt"]),
+        finished_at=datetime.fromisoformat(record["finishedAt"]),
         outcome=record["outcome"],
         step=record.get("step"),
         step_attempt=record.get("stepAttempt"),
@@ -286,8 +281,8 @@ def parse_task(record: Json) -> Task:
         rank=record.get("rank", 0),
         attempts=record["attempts"],
         max_attempts=record["maxAttempts"],
-        created_at=parse_time(record["createdAt"]),
-        updated_at=parse_time(record["updatedAt"]),
+        created_at=datetime.fromisoformat(record["createdAt"]),
+        updated_at=datetime.fromisoformat(record["updatedAt"]),
         run_at=_time_of(record, "runAt"),
         started_at=_time_of(record, "startedAt"),
         expired_leases=record.get("expiredLeases", 0),
@@ -323,7 +318,7 @@ def parse_step(record: Json) -> Step:
         state=record["state"],
         attempts=record.get("attempts", 0),
         rounds=record.get("rounds", 0),
-        started_at=parse_time(record["startedAt"]),
+        started_at=datetime.fromisoformat(record["startedAt"]),
         finished_at=_time_of(record, "finishedAt"),
         until=_time_of(record, "until"),
         signal=record.get("signal"),
@@ -340,7 +335,7 @@ def _parse_signal(record: Json) -> StoredSignal:
         signal_id=record.get("signalId"),
         payload=value_of(record, "payload"),
         omitted=record.get("omitted", False),
-        received_at=parse_time(record["receivedAt"]),
+        received_at=datetime.fromisoformat(record["receivedAt"]),
     )
 
 
@@ -357,7 +352,7 @@ def parse_batch(record: Json) -> Batch:
         pending=record.get("pending"),
         total=record["total"],
         counts=record["counts"],
-        created_at=parse_time(record["createdAt"]),
+        created_at=datetime.fromisoformat(record["createdAt"]),
         closed_at=_time_of(record, "closedAt"),
         finished_at=_time_of(record, "finishedAt"),
         on_success_task_id=record.get("onSuccessTaskId"),

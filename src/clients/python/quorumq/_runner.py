@@ -91,7 +91,7 @@ class Execution:
         self._creating = threading.Lock()
         self._payload: Any = None
 
-    def start(self, link: "Lease", threads: "ThreadPool", variables: contextvars.Context) -> None:
+    def start(self, link: Lease, threads: ThreadPool, variables: contextvars.Context) -> None:
         self._link = link
         variables.run(self._isolate)
         if self._handler.is_async:
@@ -238,15 +238,14 @@ class Execution:
             self._calls = self._step_calls().cleanup
             if self._task is not None:
                 self.state.signal.on_abort = self._cancel
-                if hasattr(self._task, "uncancel"):  # Python 3.11
-                    self._task.uncancel()
+                self._task.uncancel()
             return hook(self._payload, self.context, *errors)
 
         return call if hook else None
 
 
 def _is_interruptible() -> bool:
-    """Whether Ctrl-C raises KeyboardInterrupt here. `run` and asyncio.run (3.11) prevent that."""
+    """Whether Ctrl-C raises KeyboardInterrupt here. `run` and asyncio.run prevent that."""
     is_main = threading.current_thread() is threading.main_thread()
     return is_main and signal.getsignal(signal.SIGINT) is signal.default_int_handler
 

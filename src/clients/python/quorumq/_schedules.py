@@ -3,14 +3,12 @@
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, Literal
-
-from typing_extensions import Unpack
+from typing import Any, Literal, Unpack
 
 from ._calls import TaskInput, new_task_of
 from ._namespace import Namespace, blocking, blocking_list, given, items_of, parse, path_of
 from ._options import encode_time
-from ._records import Json, parse_time, value_of
+from ._records import Json, value_of
 from ._settings import Overlap, ScheduleOptions, Timing, encode_settings
 
 
@@ -121,7 +119,7 @@ class AsyncSchedules(_Schedules):
         if from_ is not None:
             fields["from"] = encode_time("from_", from_)
         response = await self._call("POST", "/schedules/preview", fields)
-        return [parse_time(one) for one in response["times"]]
+        return [datetime.fromisoformat(one) for one in response["times"]]
 
 
 class Schedules(_Schedules):

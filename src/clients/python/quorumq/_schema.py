@@ -34,7 +34,7 @@ def matches(data: Any, pattern: Any) -> bool:
     if isinstance(pattern, dict) and isinstance(data, dict):
         return data.keys() == pattern.keys() and all(matches(data[k], pattern[k]) for k in data)
     if isinstance(pattern, list) and isinstance(data, list):
-        return len(data) == len(pattern) and all(map(matches, data, pattern))
+        return len(data) == len(pattern) and all(map(matches, data, pattern, strict=True))
     return pattern is ... or (data == pattern and (type(data) is bool) == (type(pattern) is bool))
 
 
@@ -88,7 +88,7 @@ class Schema:
                 return self._adapter.validate_json(to_json(value))
             raise
 
-    def _write(self, adapter: "TypeAdapter[Any]", given: Any) -> Encoded:
+    def _write(self, adapter: TypeAdapter[Any], given: Any) -> Encoded:
         kind = type(given)
         # Some validators would convert an instance a second time. Reading it back validates it.
         is_instance = kind is self._annotation and (is_model(kind) or is_dataclass(kind))

@@ -18,15 +18,13 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Generic, NoReturn, get_args
+from typing import Any, NoReturn, get_args
 from urllib.parse import quote
-
-from typing_extensions import TypeVar
 
 from ._branches import Threads
 from ._calls import definition_of
 from ._context import current_step
-from ._definition import Signals, TaskDefinition
+from ._definition import Signals, TaskDefinition, signature_of
 from ._errors import (
     FailTask,
     PostponeTask,
@@ -55,8 +53,6 @@ from ._step_execution import StepAttempt, StepExecution, ended_round, unstorable
 from ._step_log import Call, Item, Withdrawn, round_prefix
 from ._values import decode_value, encode_value
 
-T = TypeVar("T", default=Any)
-
 logger = logging.getLogger("quorumq.worker")
 
 # How long an async function may continue after its task was canceled. If it were interrupted while
@@ -83,7 +79,7 @@ class StepContext:
 
 
 @dataclass(frozen=True)
-class Signal(Generic[T]):
+class Signal[T = Any]:
     """A signal that a task has received."""
 
     payload: T
@@ -101,7 +97,7 @@ class Signal(Generic[T]):
 
 
 @dataclass(frozen=True)
-class LoopResult(Generic[T]):
+class LoopResult[T = Any]:
     """What the body of a loop returns to end it. See `Round.done`."""
 
     result: T
@@ -126,7 +122,7 @@ class StepCalls:
     """Whether one of them is a compensation, whatever other branches have received since."""
 
     @property
-    def cleanup(self) -> "StepCalls":
+    def cleanup(self) -> StepCalls:
         return replace(self, is_cleanup=True)
 
     async def run(self, name: str, function: Any, result: Any, options: Mapping[str, Any]) -> Any:
@@ -228,9 +224,7 @@ class StepCalls:
         self._check_round(child.call.name)
         await self.on_loop(lambda: self.execution.request("cancel", {"name": child.call.name}))
 
-    async def loop(
-        self, own: str, initial: Any, body: Callable[[Any, "StepCalls", int], Any]
-    ) -> Any:
+    async def loop(self, own: str, initial: Any, body: Callable[[Any, StepCalls, int], Any]) -> Any:
         compensates = self.is_compensation or (self.is_cleanup and self.execution.follows_failure)
         async with self._arguments("loop"):
             name = self._call_of(own, "loop").name
@@ -298,7 +292,7 @@ class StepCalls:
             await self._violate(f"the function of {name!r} is async, but its handler is not")
         return await value
 
-    async def on_loop(self, operation: Callable[[], Awaitable[T]]) -> T:
+    async def on_loop[T = Any](self, operation: Callable[[], Awaitable[T]]) -> T:
         """Runs an operation of the execution on its event loop."""
         execution, branches = self.execution, self.execution.branches
         if not isinstance(branches, Threads):
@@ -536,7 +530,7 @@ def _decode(schema: Schema | None, step: Json) -> Any:
 def _needs_argument(function: Callable[..., Any]) -> bool:
     """A parameter with a default, as in `lambda page=page: ...`, is left to it."""
     try:
-        inspect.signature(function).bind()
+        signature_of(function).bind()
     except TypeError:
         return True
     except ValueError:  # Some built-in functions have no signature.

@@ -15,14 +15,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from http.client import HTTPMessage
 from types import MemberDescriptorType, SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from urllib.error import HTTPError
 
 from ._context import printable
 from ._records import Json
 from ._values import STAND_IN, class_at, decode_value, encode_value, path_of
-
-E = TypeVar("E", bound=BaseException)
 
 # Errors of HTTP clients carry their whole request, and whoever reads the task sees its steps.
 _SECRET = re.compile(
@@ -61,7 +59,7 @@ class Origin:
     """The traceback of the original."""
 
 
-def with_origin(error: E, origin: Origin) -> E:
+def with_origin[E: BaseException](error: E, origin: Origin) -> E:
     vars(error)[_ORIGIN] = origin
     return error
 
@@ -89,7 +87,7 @@ def own_error_in(error: BaseException) -> BaseException | None:
 
 
 def _is_group(kind: type) -> bool:
-    return any(one.__name__ == "BaseExceptionGroup" for one in kind.__mro__)
+    return issubclass(kind, BaseExceptionGroup)
 
 
 def _members_of(error: Any) -> tuple[BaseException, ...]:

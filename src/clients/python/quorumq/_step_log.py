@@ -7,9 +7,10 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from datetime import datetime
 
 from . import _kit
-from ._records import Json, parse_time
+from ._records import Json
 
 
 def has_finished(step: Json) -> bool:
@@ -79,7 +80,7 @@ class Call:
     error: BaseException | None = None
     failure: BaseException | None = None
     """What the function has raised in its last attempt under this lease."""
-    waiters: list["asyncio.Future[object]"] = field(default_factory=list)
+    waiters: list[asyncio.Future[object]] = field(default_factory=list)
     _learned_at: float = 0
     _until: float = math.inf
 
@@ -88,7 +89,9 @@ class Call:
             self.step, self._learned_at = step, time.monotonic()
             # The timeout of a child only cancels it.
             until = step.get("until") if step and self.kind != "child" else None
-            left = (parse_time(until) - _kit.now()).total_seconds() if until else math.inf
+            left = (
+                (datetime.fromisoformat(until) - _kit.now()).total_seconds() if until else math.inf
+            )
             self._until = self._learned_at + left
 
     def poll_at(self, interval: float) -> float:

@@ -8,18 +8,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import wraps
 from types import FrameType
-from typing import Any, Generic, cast, overload
+from typing import Any, Unpack, cast, overload
 
-from typing_extensions import TypeVar, Unpack
-
-from ._definition import P, R, TaskDefinition
+from ._definition import TaskDefinition
 from ._io import run_blocking
 from ._options import EnqueueOptions, RunOptions, StepDuration
 from ._records import Batch
-from ._step_calls import Child, LoopResult, Signal, StepCalls, StepContext, T
-
-S = TypeVar("S")
-_Method = TypeVar("_Method", bound=Callable[..., Any])
+from ._step_calls import Child, LoopResult, Signal, StepCalls, StepContext
 
 
 def _discards_value(frame: FrameType) -> bool:
@@ -28,11 +23,11 @@ def _discards_value(frame: FrameType) -> bool:
     return next((name for name in following if name != "CACHE"), None) == "POP_TOP"
 
 
-def _must_be_awaited(method: _Method) -> _Method:
+def _must_be_awaited[Method: Callable[..., Any]](method: Method) -> Method:
     """Fails the task if its handler discards the coroutine, of which Python only warns."""
 
     @wraps(method)
-    def call(self: "AsyncSteps | _ChildHandle", /, *args: Any, **options: Any) -> Any:
+    def call(self: AsyncSteps | _ChildHandle, /, *args: Any, **options: Any) -> Any:
         coroutine = method(self, *args, **options)
         if _discards_value(sys._getframe(1)):
             name = repr(args[0]) if args and isinstance(args[0], str) else ""
@@ -40,9 +35,8 @@ def _must_be_awaited(method: _Method) -> _Method:
             self._calls.execution.discarded.append((coroutine, text, self._calls.is_cleanup))
         return coroutine
 
-    if hasattr(inspect, "markcoroutinefunction"):  # Python 3.12
-        inspect.markcoroutinefunction(call)
-    return cast(_Method, call)
+    inspect.markcoroutinefunction(call)
+    return cast(Method, call)
 
 
 @dataclass(frozen=True)
@@ -53,7 +47,7 @@ class _Round:
     @overload
     def done(self) -> LoopResult[None]: ...
     @overload
-    def done(self, result: T) -> LoopResult[T]: ...
+    def done[T = Any](self, result: T) -> LoopResult[T]: ...
     def done(self, result: Any = None) -> LoopResult[Any]:
         """Return its value to end the loop with this result."""
         return LoopResult(result)
@@ -63,7 +57,7 @@ class _Round:
 class Round(_Round):
     """The second argument of a loop's body."""
 
-    step: "Steps"
+    step: Steps
     """The steps of this round. Their names need to be unique only within it."""
 
 
@@ -71,7 +65,7 @@ class Round(_Round):
 class AsyncRound(_Round):
     """Like Round, for an async handler."""
 
-    step: "AsyncSteps"
+    step: AsyncSteps
 
 
 class _ChildHandle:
@@ -80,7 +74,7 @@ class _ChildHandle:
         self.id = task_id
 
 
-class ChildTask(_ChildHandle, Generic[R]):
+class ChildTask[R = Any](_ChildHandle):
     """The handle of a child whose result has the type R."""
 
     def result(self) -> R:
@@ -93,7 +87,7 @@ class ChildTask(_ChildHandle, Generic[R]):
         run_blocking(self._calls.cancel_child(self._child))
 
 
-class AsyncChildTask(_ChildHandle, Generic[R]):
+class AsyncChildTask[R = Any](_ChildHandle):
     """Like ChildTask, for an async handler."""
 
     @_must_be_awaited
@@ -120,18 +114,20 @@ class Steps:
         self._calls = calls
 
     @property
-    def cleanup(self) -> "Steps":
+    def cleanup(self) -> Steps:
         """The same calls for compensation. They also run after the task was canceled."""
         return Steps(self._calls.cleanup)
 
     @overload
-    def run(self, name: str, function: Callable[[], T], **options: Unpack[RunOptions]) -> T: ...
+    def run[T = Any](
+        self, name: str, function: Callable[[], T], **options: Unpack[RunOptions]
+    ) -> T: ...
     @overload
-    def run(
+    def run[T = Any](
         self, name: str, function: Callable[[StepContext], T], **options: Unpack[RunOptions]
     ) -> T: ...
     @overload
-    def run(
+    def run[T = Any](
         self,
         name: str,
         function: Callable[[], object] | Callable[[StepContext], object],
@@ -139,7 +135,7 @@ class Steps:
         result: type[T],
         **options: Unpack[RunOptions],
     ) -> T: ...
-    def run(
+    def run[T = Any](
         self,
         name: str,
         function: Callable[[], object] | Callable[[StepContext], object],
@@ -164,7 +160,7 @@ class Steps:
         """Like `sleep`, until a time, which must have a time zone."""
         run_blocking(self._calls.sleep_until(name, until))
 
-    def wait_for(
+    def wait_for[T = Any](
         self,
         name: str,
         *,
@@ -185,7 +181,7 @@ class Steps:
         return run_blocking(self._calls.wait_for_batch(name, batch_id, timeout))
 
     @overload
-    def invoke(
+    def invoke[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -221,7 +217,7 @@ class Steps:
         return run_blocking(self._calls.invoke(child))
 
     @overload
-    def start_child(
+    def start_child[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -253,7 +249,9 @@ class Steps:
         child = run_blocking(self._calls.child(task, payload, name, timeout, options))
         return ChildTask(self._calls, child, run_blocking(self._calls.start_child(child)))
 
-    def loop(self, name: str, state: S, body: Callable[[S, Round], S | LoopResult[T]]) -> T:
+    def loop[S, T = Any](
+        self, name: str, state: S, body: Callable[[S, Round], S | LoopResult[T]]
+    ) -> T:
         """Calls `body(state, round)` until it returns `round.done(result)`.
 
         Any other value is stored as the next state, in place of the round's steps. A handler
@@ -277,30 +275,30 @@ class AsyncSteps:
         self._calls = calls
 
     @property
-    def cleanup(self) -> "AsyncSteps":
+    def cleanup(self) -> AsyncSteps:
         return AsyncSteps(self._calls.cleanup)
 
     @overload
-    async def run(
+    async def run[T = Any](
         self, name: str, function: Callable[[], Awaitable[T]], **options: Unpack[RunOptions]
     ) -> T: ...
     @overload
-    async def run(
+    async def run[T = Any](
         self,
         name: str,
         function: Callable[[StepContext], Awaitable[T]],
         **options: Unpack[RunOptions],
     ) -> T: ...
     @overload
-    async def run(
+    async def run[T = Any](
         self, name: str, function: Callable[[], T], **options: Unpack[RunOptions]
     ) -> T: ...
     @overload
-    async def run(
+    async def run[T = Any](
         self, name: str, function: Callable[[StepContext], T], **options: Unpack[RunOptions]
     ) -> T: ...
     @overload
-    async def run(
+    async def run[T = Any](
         self,
         name: str,
         function: Callable[[], object] | Callable[[StepContext], object],
@@ -309,7 +307,7 @@ class AsyncSteps:
         **options: Unpack[RunOptions],
     ) -> T: ...
     @_must_be_awaited
-    async def run(
+    async def run[T = Any](
         self,
         name: str,
         function: Callable[[], object] | Callable[[StepContext], object],
@@ -329,7 +327,7 @@ class AsyncSteps:
         await self._calls.sleep_until(name, until)
 
     @_must_be_awaited
-    async def wait_for(
+    async def wait_for[T = Any](
         self,
         name: str,
         *,
@@ -346,7 +344,7 @@ class AsyncSteps:
         return await self._calls.wait_for_batch(name, batch_id, timeout)
 
     @overload
-    async def invoke(
+    async def invoke[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -379,7 +377,7 @@ class AsyncSteps:
         return await self._calls.invoke(child)
 
     @overload
-    async def start_child(
+    async def start_child[P = Any, R = Any](
         self,
         task: TaskDefinition[P, R],
         payload: P,
@@ -412,7 +410,7 @@ class AsyncSteps:
         return AsyncChildTask(self._calls, child, await self._calls.start_child(child))
 
     @_must_be_awaited
-    async def loop(
+    async def loop[S, T = Any](
         self, name: str, state: S, body: Callable[[S, AsyncRound], Awaitable[S | LoopResult[T]]]
     ) -> T:
         def call(state: S, calls: StepCalls, number: int) -> object:

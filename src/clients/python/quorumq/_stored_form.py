@@ -98,9 +98,11 @@ def is_simple_copy(sent: Any, read: Any) -> bool:
     if kind is datetime:
         return bool(sent == read and sent.utcoffset() == read.utcoffset())
     if kind is list:
-        return len(sent) == len(read) and all(map(is_simple_copy, sent, read))
+        return len(sent) == len(read) and all(map(is_simple_copy, sent, read, strict=True))
     if kind is dict:
-        return list(sent) == list(read) and all(map(is_simple_copy, sent.values(), read.values()))
+        return list(sent) == list(read) and all(
+            map(is_simple_copy, sent.values(), read.values(), strict=True)
+        )
     if is_model(kind):
         given, members = sent.model_fields_set, vars(sent)
         is_complete = len(read.model_fields_set) == len(members)
@@ -181,7 +183,7 @@ def written_by(adapter: Any, value: Any) -> Any:
     dump = partial(adapter.dump_python, value, by_alias=True, round_trip=True, warnings=False)
     try:
         return dump(mode="json")
-    except (TypeError, ValueError):  # Such as bytes that are not UTF-8.
+    except TypeError, ValueError:  # Such as bytes that are not UTF-8.
         return _jsonable_parts(dump(mode="python"))
 
 
@@ -190,7 +192,7 @@ def _jsonable(value: Any) -> Any:
 
     try:
         return to_jsonable_python(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return _ABSENT
 
 
@@ -253,12 +255,12 @@ class Part:
     def _has_computed(self) -> bool:
         return self._is_computed or any(one._has_computed() for one in self._by_key.values())
 
-    def at_path(self, path: Path) -> "Part":
+    def at_path(self, path: Path) -> Part:
         """Returns the innermost part on a path of `differences`."""
         member = self._by_name.get(path[0]) if path else None
         return self if member is None else member.at_path(path[1:])
 
-    def at_location(self, location: Path) -> "Part":
+    def at_location(self, location: Path) -> Part:
         """The same for an error of Pydantic, whose location also names the choices of unions."""
         if None in self._by_key:
             return self._by_key[None].at_location(location)
@@ -317,7 +319,7 @@ class Part:
             yield self._object(members, written, given, omits_unset=True)
             yield self._object(members, _ABSENT, given, omits_unset=False)
 
-    def _items(self, written: Any, given: Any) -> list["Part"]:
+    def _items(self, written: Any, given: Any) -> list[Part]:
         parts = [
             Part((*self._path, i), item, _member_at(written, i), _member_at(given, i))
             for i, item in enumerate(self._value)

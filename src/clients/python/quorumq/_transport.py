@@ -242,7 +242,7 @@ class Transport:
             if not response.is_success or listing is None:
                 return None
             self.cluster.verify(node, listing)
-        except (httpx.TransportError, QuorumQError):
+        except httpx.TransportError, QuorumQError:
             node.failed_at = time.monotonic()
             return None
         members = [one for one in listing.get("nodes", ()) if one.get("reachable")]

@@ -39,7 +39,9 @@ _AS_TEXT: dict[type, str] = {
     date: "day",
     type(Path()): "path",
 }
-_VARIANTS = {kind.__name__: kind for kind in (frozenset, bytearray, OrderedDict, Counter)}
+_VARIANTS = {
+    kind.__name__: kind for kind in (frozenset, frozendict, bytearray, OrderedDict, Counter)
+}
 
 
 def encode_value(value: Any, path: str) -> Any:
@@ -121,7 +123,7 @@ def _encode(value: Any, path: str, outer: tuple[int, ...], has_classes: bool) ->
         value = {_as_builtin(key): member for key, member in value.items()}
     if kind is dict and all(type(key) is str for key in value):
         return members(value)
-    if kind in (dict, OrderedDict, Counter):
+    if kind in (dict, frozendict, OrderedDict, Counter):
         return _tagged("map", items(map(list, value.items())), variant)
     if kind in (set, frozenset):
         # The order of a set differs between processes, but a repeated create is compared.

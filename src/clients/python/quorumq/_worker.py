@@ -9,9 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from contextlib import contextmanager
-from typing import Any
-
-from typing_extensions import Self
+from typing import Any, Self
 
 from ._definition import TaskDefinition
 from ._engine import Engine

@@ -31,7 +31,7 @@ _CHECK_SECONDS = 30
 # No lease lasts longer.
 _KEEP_SECONDS = 86_400
 
-_records: set["WorkerRecord"] = set()
+_records: set[WorkerRecord] = set()
 
 
 class WorkerRecord:
@@ -119,7 +119,7 @@ def _on_sigterm(number: int, _: object) -> None:
     signal.raise_signal(number)
 
 
-def _replace_handler(old: object, new: "signal._HANDLER") -> None:
+def _replace_handler(old: object, new: signal._HANDLER) -> None:
     if signal.getsignal(signal.SIGTERM) == old:
         signal.signal(signal.SIGTERM, new)
 

@@ -4,7 +4,7 @@ import uuid
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias
 
 from . import _calls
 from ._calls import TaskInput, known_task, new_task_of
@@ -18,8 +18,6 @@ from ._records import Json, Task, TaskState, data_of
 from ._transport import Transport
 
 WorkflowState: TypeAlias = Literal["active", "completed", "failed", "canceled", "expired"]
-
-H = TypeVar("H", TaskHandle[Any], AsyncTaskHandle[Any])
 
 
 @dataclass(frozen=True)
@@ -65,7 +63,7 @@ def _new_tasks(tasks: Mapping[str, TaskInput]) -> dict[str, NewTask[Any]]:
     return {name: new_task_of(one) for name, one in tasks.items()}
 
 
-class _WorkflowHandle(Generic[H]):
+class _WorkflowHandle[H: (TaskHandle[Any], AsyncTaskHandle[Any])]:
     def __init__(self, transport: Transport, id: str, duplicate: bool, tasks: dict[str, H]) -> None:
         self._transport = transport
         self.id = id
@@ -104,7 +102,7 @@ class _Workflows(Namespace):
         with self._transport.pipeline.creating("workflow", members) as sent:
             return await self._call("POST", path, {**fields, "tasks": sent})
 
-    async def _create(
+    async def _create[H: (TaskHandle[Any], AsyncTaskHandle[Any])](
         self,
         kind: type[H],
         given: Mapping[str, TaskInput],

@@ -8,10 +8,8 @@ import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta, timezone
-from typing import Any
-
-from typing_extensions import Self
+from datetime import UTC, datetime, timedelta
+from typing import Any, Self
 
 from . import _kit
 from ._client import AsyncClient, Client
@@ -22,14 +20,14 @@ from ._errors import QuorumQError
 from ._namespace import blocking_items, items_of
 from ._options import Duration, encode_time, to_seconds
 from ._pipeline import Middleware
-from ._records import Task, TaskState, parse_task, parse_time
+from ._records import Task, TaskState, parse_task
 
 __all__ = ["ServerProcess", "TestServer"]
 
 # The real time without progress after which a handler counts as stuck.
 _STUCK_SECONDS = 30
 _CLAIM_INTERVAL_SECONDS = 0.01
-_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class ServerProcess:
@@ -105,13 +103,13 @@ class TestServer:
     ) -> None:
         if _kit.current is not None:
             raise RuntimeError("another test server is still open")
-        start = encode_time("start_at", start_at or datetime.now(timezone.utc))
+        start = encode_time("start_at", start_at or datetime.now(UTC))
         started = process.call("start", startAt=start, settings=settings or {}, outbox=outbox)
         self.url: str = started["url"]
         self._has_outbox = bool(outbox)
         self.client = Client(self.url, middleware=middleware, codec=codec)
         self._workers = AsyncClient(self.url, middleware=middleware, codec=codec)
-        self._now = parse_time(start)
+        self._now = datetime.fromisoformat(start)
         self._process = process
         self._max_chain_length = max_chain_length
         self._engines: list[Engine] = []
@@ -145,7 +143,7 @@ class TestServer:
 
     def advance_to(self, time: datetime) -> None:
         """Like `advance`, up to a time."""
-        end = parse_time(encode_time("time", time))
+        end = datetime.fromisoformat(encode_time("time", time))
         if end < self._now:
             raise ValueError("time: must not be before now()")
         if (loop := _running_loop()) and any(one.runs_on(loop) for one in self._engines):

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import datetime
-from typing import Any
+from typing import Any, Unpack
 
 from django.db import close_old_connections, connections, transaction
 from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
@@ -16,7 +16,6 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 from django.utils.module_loading import import_string
-from typing_extensions import Unpack
 
 import quorumq
 from quorumq import _calls

@@ -21,7 +21,7 @@ from quorumq._settings import QueueDefaults
 _PRIORITY_BOUNDS = (-50, -10, -1, 0, 1, 2, 10, 50, 100)
 
 # The tasks that declare something for their queue, by their paths.
-_declaring: dict[str, "QuorumQTask"] = {}
+_declaring: dict[str, QuorumQTask] = {}
 
 
 @dataclass(frozen=True, kw_only=True, init=False)
@@ -55,7 +55,7 @@ class QuorumQTask(Task):
             place = "in the module `tasks` of an installed app, where the worker looks for it"
             raise InvalidTask(f"A task with {' and '.join(self.declared)} must be defined {place}.")
 
-    def using(self, **changes: Any) -> "QuorumQTask":
+    def using(self, **changes: Any) -> QuorumQTask:
         """Also takes the options of QuorumQ, such as `idempotency_key`."""
         known = ("priority", "queue_name", "run_after", "backend")
         task: QuorumQTask = Task.using(self, **{one: changes.pop(one, None) for one in known})
