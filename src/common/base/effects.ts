@@ -30,11 +30,6 @@ export interface Random {
   unit(): number;
 }
 
-export interface GarbageCollector {
-  /** Hints that now is a cheap time to collect. May be ignored. */
-  suggest(): void;
-}
-
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>;
 
 export interface Logger {

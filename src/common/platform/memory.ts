@@ -1,7 +1,7 @@
 /** Measures the memory that a process needs, as opposed to its garbage, and controls the collector. */
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
-import { exposeCollector } from "./gc.ts";
+import { runInNewContext } from "node:vm";
 import { cgroupAnonymousBytes, findMemoryCgroup, readSystemFile } from "./machine-limits.ts";
 import { readResidentMemory } from "./process-metrics.ts";
 
@@ -29,6 +29,18 @@ interface GcEntry extends PerformanceEntry {
  */
 const shrinkMs = 10_000;
 const shrinkFromBytes = 16 * 1024 * 1024;
+
+/** Collects the young generation or, without options, the whole heap. */
+type Gc = (options?: { type: "minor" }) => void;
+
+let gc: Gc | undefined;
+
+function exposeCollector(): Gc {
+  // Most processes never get here. The flag exposes `gc` only in contexts created afterwards.
+  if (!gc) setFlagsFromString("--expose-gc");
+  gc ??= runInNewContext("globalThis.gc") as Gc | undefined;
+  return gc ?? (() => undefined);
+}
 
 /** @param youngBytes - the size beyond which the young generation must not grow */
 export function openMemoryProbe(youngBytes: number): MemoryProbe {

@@ -15,26 +15,9 @@ function limitHeapGrowth(): void {
   setFlagsFromString(`--heap-growing-percent=${growthPercent}`);
 }
 
-/** Bytes of bytecode that a function executes before V8 11 optimizes it. V8's default is 67,584. */
-const interruptBudget = 15_000;
-
-/**
- * Each task passes through many small functions. With one create at a time, V8 optimizes them only
- * after thousands of tasks. With the smaller budget, a process's first 2,400 creates take 1.3 s of
- * main-thread CPU instead of 2.0 s, and the last of them 0.9 ms each instead of 1.2 ms. Peak
- * throughput is unchanged. Node 22 and later gain nothing, because their V8 has a mid-tier
- * compiler.
- */
-function optimizeEarly(): void {
-  if (process.versions.v8.startsWith("11.")) {
-    setFlagsFromString(`--interrupt-budget=${interruptBudget}`);
-  }
-}
-
 export function tuneEngine(): void {
   // A small Buffer keeps its whole pool in memory. The memory bounds assume this size, but recent
   // versions of Node.js use 64 KiB.
   Buffer.poolSize = 8192;
   limitHeapGrowth();
-  optimizeEarly();
 }

@@ -8,19 +8,16 @@ import type { LogIndex } from "../../common/base/brand.ts";
 import { asBuffer, ByteWriter } from "../../common/base/bytes.ts";
 import type { ShardBudget } from "../../common/base/constants/budget.ts";
 import { constants } from "../../common/base/constants/index.ts";
-import type { Effects, GarbageCollector, TimerHandle } from "../../common/base/effects.ts";
+import type { Effects, TimerHandle } from "../../common/base/effects.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { prefixes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { KvBatch } from "../storage/kv.ts";
 import { type AppliedPoint, evictBlocks, evictFinished, putCheckpoint } from "./checkpoint.ts";
 import { isReadDirectly, type PayloadCache } from "./record-reader.ts";
-import type { ShardHooks } from "./shard-port.ts";
 
 export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
   readonly state: State;
-  readonly collector?: GarbageCollector | undefined;
-  readonly hooks?: readonly ShardHooks[] | undefined;
   readonly payloads: PayloadCache;
   readonly budget: Pick<ShardBudget, "overlayBytes" | "windowBytes">;
   /** Returns the applied position if the state is at an entry boundary, otherwise null. */
@@ -159,19 +156,10 @@ export class Checkpointer {
   }
 
   private write(): void {
-    const { state, hooks, collector } = this.deps;
-    const isSmall =
-      this.unsavedOps < constants.checkpointOpsMin && this.unsavedBytes < constants.checkpointBytes;
     const { generation } = this;
     this.deps.write(
       (batch) => this.put(batch),
-      () => {
-        this.durable(generation);
-        // Its rows are garbage now. Large checkpoints imply full load, where rare collections are
-        // cheapest.
-        if (isSmall && hooks?.some((hook) => hook.prefersEarlyCollection?.(state)))
-          collector?.suggest();
-      },
+      () => this.durable(generation),
     );
   }
 

@@ -7,7 +7,7 @@ import type { ShardId, StoreId } from "../../common/base/brand.ts";
 import type { Calendar } from "../../common/base/calendar.ts";
 import type { ShardBudget } from "../../common/base/constants/budget.ts";
 import type { TenantQuotas } from "../../common/base/constants/tenancy.ts";
-import type { Effects, GarbageCollector } from "../../common/base/effects.ts";
+import type { Effects } from "../../common/base/effects.ts";
 import type { QueueError } from "../../common/base/errors.ts";
 import type { TimeShares } from "../../common/base/fair-scheduler.ts";
 import type { Grant } from "../../common/base/task/grant.ts";
@@ -150,8 +150,6 @@ export type PendingGrant = Grant | Promise<Grant | null>;
 export interface ShardHooks {
   /** Adds data to a grant before it leaves the shard. Only called for tasks that have rules. */
   extendGrant?(shard: ShardData, claimed: ClaimedTasks, grant: PendingGrant): PendingGrant;
-  /** Returns whether short garbage collection pauses currently matter more than throughput. */
-  prefersEarlyCollection?(state: State): boolean;
 }
 
 export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" | "logger"> {
@@ -179,7 +177,6 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
   readonly recordLevel?: ((level: number) => void) | undefined;
   /** If absent, no calendar-based leader job runs on this replica. */
   readonly calendar?: Calendar | undefined;
-  readonly collector?: GarbageCollector | undefined;
   readonly hooks?: readonly ShardHooks[] | undefined;
   /** Returns the latest queue time of this process's shards. */
   readonly latestQueueMs?: (() => number) | undefined;

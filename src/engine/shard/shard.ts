@@ -308,8 +308,6 @@ export class LiveShard implements Shard, ShardData {
       state,
       clock: deps.clock,
       timers: deps.timers,
-      collector: deps.collector,
-      hooks: deps.hooks,
       payloads: this.records.cache,
       budget: this.budget,
       boundary: () => (this.applier.isBetweenEntries ? this.applier.applied : null),

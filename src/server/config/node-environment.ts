@@ -1,7 +1,7 @@
 /** The interface between a process and the node that it runs. */
 
 import type { MachineLimits } from "../../common/base/constants/budget.ts";
-import type { Effects, GarbageCollector } from "../../common/base/effects.ts";
+import type { Effects } from "../../common/base/effects.ts";
 import type { TaskTracer } from "../../common/base/task-tracer.ts";
 import type { MetricsRegistry } from "../../common/platform/metrics.ts";
 import type { Config, ConfigFiles } from "./config.ts";
@@ -21,8 +21,6 @@ export interface NodeEffects extends Effects {
   readonly metrics: MetricsRegistry;
   /** Creates spans for work on tasks. Absent or null if tracing is off. */
   readonly tracer?: TaskTracer | null;
-  /** If absent, V8 alone decides when to collect garbage. */
-  readonly collector?: GarbageCollector;
   /** If absent, the node assumes `largeMachine` and does not monitor its memory. */
   readonly machine?: MachineLimits;
   /** Reads the token files, before anything is written and again on SIGHUP. */

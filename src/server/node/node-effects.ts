@@ -1,4 +1,3 @@
-import { openCollector } from "../../common/platform/gc.ts";
 import { createLogger } from "../../common/platform/logger.ts";
 import { readMachineLimits } from "../../common/platform/machine-limits.ts";
 import { createMetrics } from "../../common/platform/metrics.ts";
@@ -17,12 +16,9 @@ export function createNodeEffects(config: Config): NodeEffects {
   skipSourceMapsOfIo();
   // A closed log pipe must not stop the node.
   process.stdout.on("error", () => undefined);
-  const clock = createClock();
-  const timers = createTimers();
   return {
-    clock,
-    timers,
-    collector: openCollector(clock, timers),
+    clock: createClock(),
+    timers: createTimers(),
     random: createRandom(),
     logger: createLogger(config.log),
     metrics: createMetrics(),

@@ -136,7 +136,7 @@ export class ObjectStore {
   /** Lists the keys that have the location's key as a prefix. */
   async list({ bucket, key: prefix }: ObjectLocation): Promise<readonly string[]> {
     const keys: string[] = [];
-    for (let token: string | undefined = ""; token !== undefined; ) {
+    for (let token: string | undefined = ""; token !== undefined;) {
       const query = {
         "list-type": "2",
         prefix,

@@ -63,7 +63,7 @@ async function readErrorGroups(
         });
     }
   }
-  for (let left = rows; left >= 0; ) {
+  for (let left = rows; left >= 0;) {
     const tasks = await walk.next();
     if (tasks === null) break;
     await shard.inSlices(filter.tenant, add(tasks.slice(0, left)));

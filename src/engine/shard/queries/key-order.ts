@@ -200,7 +200,7 @@ async function scanIndex(
 }
 
 async function* keysAscending(shard: ShardData, from: string, lt: string): AsyncIterable<string> {
-  for (let gte = from; gte < lt; ) {
+  for (let gte = from; gte < lt;) {
     const { keys, end } = await readKeys(shard, gte, lt);
     yield* [...keys].sort();
     gte = end;

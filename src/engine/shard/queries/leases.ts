@@ -51,7 +51,7 @@ export async function scanLeases(
     }
   };
   let from: string = prefixes.due;
-  for (let rows = 0; rows < maxRows; ) {
+  for (let rows = 0; rows < maxRows;) {
     const found = await readKeys(shard, from, lt);
     await shard.inSlices(tenant, mapInSlices(found.keys, visitRow));
     if (found.isAll) return true;

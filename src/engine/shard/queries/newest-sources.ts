@@ -142,7 +142,7 @@ export async function* keysDescending(
   end: string,
 ): AsyncIterable<string> {
   const { state } = shard;
-  for (let lt = end; lt > gte; ) {
+  for (let lt = end; lt > gte;) {
     const range = {
       gte: keyBytes(gte),
       lt: keyBytes(lt),

@@ -13,8 +13,7 @@ import type { VoteFile } from "../../storage/vote-file.ts";
 import type { LogStore } from "./log-store.ts";
 
 export type Durability =
-  | { readonly kind: "always" }
-  | { readonly kind: "interval"; readonly ms: number };
+  { readonly kind: "always" } | { readonly kind: "interval"; readonly ms: number };
 
 export interface AppendWriterDeps {
   readonly log: LogStore;

@@ -7,7 +7,6 @@ import { registerScheduleMetrics } from "./metrics.ts";
 import { blockedSchedulesQuery, schedulesQuery } from "./queries.ts";
 import { scheduleRoutes } from "./routes.ts";
 import { ScheduleService } from "./service.ts";
-import { schedulesOf } from "./state.ts";
 
 export const schedulesFeature: Feature<ScheduleService> = {
   name: "schedules",
@@ -23,8 +22,6 @@ export const schedulesFeature: Feature<ScheduleService> = {
     );
     return (await Promise.all(scans)).flat();
   },
-  // Early collections cost throughput. They pay off only if many schedules can be due at once.
-  shardHooks: { prefersEarlyCollection: (state) => schedulesOf(state).size >= 1000 },
   createCalendar: (config, files) =>
     new ZoneCalendar(readZoneRules(files, config.schedules.zonesFile)),
 };

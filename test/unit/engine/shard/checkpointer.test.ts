@@ -9,8 +9,8 @@ import { evictFinished } from "../../../../src/engine/shard/checkpoint.ts";
 import { Checkpointer } from "../../../../src/engine/shard/checkpointer.ts";
 import { PayloadCache } from "../../../../src/engine/shard/record-reader.ts";
 import type { KvBatch } from "../../../../src/engine/storage/kv.ts";
-import { schedulesOf } from "../../../../src/server/features/schedules/state.ts";
-import { moduleRegistry, shardHooks } from "../../../../src/server/node/features.ts";
+
+import { moduleRegistry } from "../../../../src/server/node/features.ts";
 
 let nowMs: number;
 /** The time to write one row, ms. */
@@ -19,7 +19,6 @@ let turns: (() => void)[];
 let timers: (() => void)[];
 let retainedLog: "none" | "needed" | "unneeded";
 let written: number;
-let suggested: number;
 let state: State;
 let checkpointer: Checkpointer;
 
@@ -30,7 +29,6 @@ beforeEach(() => {
   timers = [];
   retainedLog = "none";
   written = 0;
-  suggested = 0;
   state = moduleRegistry.createState(true);
   for (const name of ["a", "b"]) state.tenants.set(name, new Tenant(name));
   const takeTime = () => {
@@ -47,8 +45,6 @@ beforeEach(() => {
         return { cancel: () => undefined };
       },
     },
-    collector: { suggest: () => suggested++ },
-    hooks: shardHooks,
     budget: defaultBudget.shard,
     payloads: new PayloadCache(1),
     boundary: () => ({ index: 1, term: 1 }),
@@ -101,19 +97,6 @@ test("a checkpoint follows when the open blocks were closed for their size", () 
   change(1);
   change(1);
   assert.equal(written, 1);
-});
-
-test("only a small checkpoint with many schedules suggests a garbage collection", () => {
-  state.lastingRows = constants.checkpointLongLivedRows;
-  change(1);
-  schedulesOf(state).size = 10_000;
-  change(constants.checkpointOps);
-  state.dirtyBytes = constants.checkpointBytes;
-  change(1);
-  assert.deepEqual([written, suggested], [3, 0]);
-  state.lastingRows = constants.checkpointLongLivedRows;
-  change(1);
-  assert.deepEqual([written, suggested], [4, 1]);
 });
 
 test("a slow checkpoint uses up its event-loop iteration", () => {
