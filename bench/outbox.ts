@@ -1,6 +1,6 @@
 /**
  * `npm -C bench run outbox`: measures tasks that are enqueued in PostgreSQL transactions, with payloads of
- * 1 KB. PostgreSQL and the node both sync every write. The peers need Node.js 22.
+ * 1 KB. PostgreSQL and the node both sync every write.
  *
  * - `cost`: the time of an enqueue, against the insert of an ordinary row. Transactions of both kinds
  *   alternate on one connection.

@@ -181,7 +181,7 @@ async function measureEntity(client: Sdk.Client, node: NodeProcess) {
   await client.createWorker({ tasks: [account] }).start();
   const handle = await client.tasks.enqueue(account, {});
   await started;
-  for (let sent = 0; sent < 10 * part; ) {
+  for (let sent = 0; sent < 10 * part;) {
     const [fromMs, nodeMs, end] = [performance.now(), cpuMs(node.pid), sent + part];
     const served = new Promise<void>((resolve) => {
       onPart = resolve;

@@ -3,7 +3,7 @@
 #   docker build -t quorumq:local -f deploy/Dockerfile .
 #
 # The process writes only below /data, so the root file system can be read-only.
-FROM node:24-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /app
 COPY package.json package-lock.json .npmrc ./
 # Native packages ship their binaries, so install scripts are not needed.
@@ -17,7 +17,7 @@ COPY LICENSE README.md ./
 RUN npm run build && node deploy/build/packages.mjs --unpacked /packages \
   && npm prune --omit=dev --ignore-scripts
 
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 LABEL org.opencontainers.image.title="QuorumQ" \
       org.opencontainers.image.licenses="Apache-2.0"
 WORKDIR /app

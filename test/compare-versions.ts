@@ -2,7 +2,7 @@
  * `npm run sim:versions`: runs the same seeds with this Node version and with another one from npm.
  * Exits with code 1 if the trace hashes differ.
  *
- *   npm run sim:versions -- --with 24 --seeds 4
+ *   npm run sim:versions -- --with 26.0.0 --seeds 4
  */
 import { execFileSync } from "node:child_process";
 import { arch, platform } from "node:os";
@@ -11,7 +11,7 @@ import { type WorldName, worlds } from "./sim/play.ts";
 
 const { values } = parseArgs({
   options: {
-    with: { type: "string", default: "24" },
+    with: { type: "string", default: "latest" },
     seeds: { type: "string", default: "4" },
   },
 });

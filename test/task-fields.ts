@@ -1,5 +1,5 @@
 /** Example values for every task field (src/common/base/task/fields.ts). */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   protoNameOf,
   type TaskField,

@@ -16,16 +16,15 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [20, 24]
     # .ci/install-tools installs Debian packages.
     container:
-      image: node:${{ matrix.node }}-bookworm
+      image: python:3.15-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
@@ -34,15 +33,15 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: npm ci
       - run: npm run package
       - run: cp test/integration/testing/portability-child.mjs dist/packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: dist/packages
@@ -60,10 +59,10 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
-      - uses: actions/download-artifact@v4
+          node-version: 26
+      - uses: actions/download-artifact@v8
         with:
           name: packages
       - run: npm init --yes && npm install ./*.tgz
@@ -79,11 +78,14 @@ jobs:
       matrix:
         parts: [unit exhaustive spec programs, sim planted, moving-, chaos-, soak, integration/]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - run: bash .ci/install-tools nightly
       - run: npm ci
       - run: npm run test:nightly -- ${{ matrix.parts }}

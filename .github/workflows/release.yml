@@ -15,10 +15,13 @@ jobs:
     outputs:
       image: ${{ steps.names.outputs.image }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - name: Check that the tag is the version
         run: test "$GITHUB_REF_NAME" = "v$(node --print 'require("./package.json").version')"
       - id: names
@@ -33,7 +36,7 @@ jobs:
         run: node test/run.mjs integration long/release
         env:
           TEST_RELEASE: dist/packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: dist/packages
@@ -51,11 +54,11 @@ jobs:
     env:
       IMAGE: ${{ needs.build.outputs.image }}
     steps:
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
           registry-url: https://registry.npmjs.org
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: release
           path: release

@@ -146,14 +146,7 @@ export interface RabbitmqPlan extends Period {
 }
 
 export type LoadPlan =
-  | StreamPlan
-  | HttpPlan
-  | FillPlan
-  | LatencyPlan
-  | WaitPlan
-  | NatsPlan
-  | BullmqPlan
-  | RabbitmqPlan;
+  StreamPlan | HttpPlan | FillPlan | LatencyPlan | WaitPlan | NatsPlan | BullmqPlan | RabbitmqPlan;
 
 export interface Sample {
   /** ID and number of a task that is read back from the node for verification. */

@@ -8,7 +8,7 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { fdatasyncSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
-import { connect, createServer } from "node:http2";
+import { connect, createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import type { createClient } from "../../src/clients/typescript/index.ts";
@@ -33,7 +33,7 @@ function serveBare(): void {
   const file = openSync(path, "wx");
   writeSync(file, Buffer.alloc(calls * message.length));
   let count = 0;
-  const server = createServer().on("stream", (stream) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream) => {
     stream.respond();
     stream.on("data", (bytes: Buffer) => {
       writeSync(file, bytes, 0, bytes.length, (count++ % calls) * message.length);

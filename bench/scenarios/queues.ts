@@ -100,7 +100,7 @@ async function listAll(
   const headers = { authorization: `Bearer ${token}` };
   let cursor = "";
   let last = "";
-  for (let count = 0; ; ) {
+  for (let count = 0; ;) {
     const response = await fetch(`${node.target.http}${path}?limit=1000${cursor}`, { headers });
     const page = (await response.json()) as Record<string, unknown>;
     for (const entry of (page[list] ?? []) as Record<string, string>[]) {

@@ -117,7 +117,7 @@ async function createUntil(endMs: number, node: NodeProcess, client: Client): Pr
 async function lastCreated(node: NodeProcess, firstMs: number): Promise<Map<number, number>> {
   const last = new Map<number, number>();
   let found = 0;
-  for (let cursor = ""; ; ) {
+  for (let cursor = ""; ;) {
     const page = JSON.parse(await node.get(`/v1/tasks?queue=due&limit=1000${cursor}`)) as {
       readonly tasks: readonly { readonly createdAt: string; readonly scheduledAt: string }[];
       readonly cursor?: string;

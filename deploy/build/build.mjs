@@ -36,7 +36,7 @@ const shared = {
   absWorkingDir: root,
   bundle: true,
   platform: "node",
-  target: "node20.19",
+  target: "node26",
   sourcemap: true,
   metafile: true,
   logLevel: "warning",

@@ -80,7 +80,7 @@ export class Driver {
     const { clock, node } = this;
     this.checkOpen();
     this.activity.notify();
-    for (let atMs = clock.wallMs(); ; ) {
+    for (let atMs = clock.wallMs(); ;) {
       this.chain = new ChainBound(node, this.options.maxChainLength);
       this.sharedBarrier.setOpen(true);
       this.ownBarrier.setOpen(true);

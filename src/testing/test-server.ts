@@ -71,8 +71,6 @@ export async function createTestServer(given?: TestServerOptions): Promise<TestS
     enqueued: (task?: TaskDefinition | string, filter?: EnqueuedFilter) =>
       started.enqueued(task, filter),
     close,
-    // Before Node.js 22, the symbol is missing in the realms that Jest creates.
-    [(Symbol.asyncDispose ?? Symbol.for("nodejs.asyncDispose")) as typeof Symbol.asyncDispose]:
-      close,
+    [Symbol.asyncDispose]: close,
   };
 }

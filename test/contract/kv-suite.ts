@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { afterEach, describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { InvariantError } from "../../src/common/base/assert.ts";
 import {
   type Kv,
@@ -203,8 +203,12 @@ export function ranges(fresh: () => Promise<Kv>): void {
     const op = fc.record({ key: keys, value: fc.option(fc.string({ maxLength: 8 })) });
     const history = fc.array(fc.array(op, { maxLength: 6 }), { maxLength: 6 });
     const kv = await fresh();
-    const query = fc.record({ gte: keys, lt: keys, limit: fc.integer({ min: 1, max: 5 }) });
-    const check = fc.asyncProperty(history, query, fc.boolean(), async (batches, ask, reverse) => {
+    const query = fc.record({
+      gte: keys,
+      lt: keys,
+      limit: fc.integer({ min: 1, max: 5 }),
+    });
+    const check = fc.property(history, query, fc.boolean(), async (batches, ask, reverse) => {
       const model = new Map<string, string>();
       const clean = kv.batch();
       for (const row of await kv.range(all)) clean.del(row.key);
@@ -261,7 +265,7 @@ function lifecycle(
   it("offers no snapshot, iterator or clear, so that a stale read is impossible", async () => {
     const kv = await fresh();
     const names = new Set<string>();
-    for (let at: object | null = kv; at !== null && at !== Object.prototype; ) {
+    for (let at: object | null = kv; at !== null && at !== Object.prototype;) {
       for (const name of Object.getOwnPropertyNames(at)) names.add(name);
       at = Object.getPrototypeOf(at) as object | null;
     }

@@ -13,7 +13,7 @@ class End {
 
   constructor(socket: Socket) {
     this.socket = socket;
-    socket.on("data", (bytes) => this.pieces.push({ bytes, atMs: performance.now() }));
+    socket.on("data", (bytes: Buffer) => this.pieces.push({ bytes, atMs: performance.now() }));
     socket.on("error", (error: NodeJS.ErrnoException) => {
       this.error = error.code ?? "";
     });

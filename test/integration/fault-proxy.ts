@@ -93,7 +93,7 @@ class Pipe {
     this.from = from;
     this.to = to;
     this.cut = cut;
-    from.on("data", (bytes) => this.take(bytes));
+    from.on("data", (bytes: Buffer) => this.take(bytes));
     from.on("end", () => this.end("end"));
     from.on("error", () => this.end("reset"));
     from.on("close", (hadError) => this.end(hadError ? "reset" : "end"));

@@ -137,7 +137,7 @@ test("a cluster that hangs or is down is skipped within a second, and used again
   } finally {
     west.signal("SIGCONT");
   }
-  for (let isBack = false; !isBack; )
+  for (let isBack = false; !isBack;)
     isBack = (await fresh.tasks.enqueue("b", 0)).cluster === "west";
   west.signal("SIGKILL");
   await west.ended;
@@ -150,7 +150,7 @@ test("a cluster that hangs or is down is skipped within a second, and used again
     assert.ok(goneMs < timeLimit(1_000), `${goneMs} ms`);
   }
   servers[1] = await startServer(`${directory.path}/west`, {}, west.ports);
-  for (let isBack = false; !isBack; )
+  for (let isBack = false; !isBack;)
     isBack = (await fresh.tasks.enqueue("b", 0)).cluster === "west";
 });
 

@@ -19,7 +19,7 @@ const tools = [
   "ts-5.0@npm:typescript@5.0.4",
   ...(isNightly ? ["ts-5.6@npm:typescript@5.6.3"] : []),
   "ts-7@npm:typescript@7.0.2",
-  "@types/node@20.19.43",
+  "@types/node@26.6.13",
   "esbuild@0.28.2",
   "jest@30.5.2",
   "vitest@4.0.15",

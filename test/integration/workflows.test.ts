@@ -165,7 +165,7 @@ test("a purged result differs from no result, over HTTP and gRPC", async () => {
 test("a retry passes over the failed tasks of a canceled workflow, and reports them", async () => {
   const made = await create([item("charge", "pay"), item("mail", "unused")]);
   const { id } = await http.tasks.enqueue("pay", {}, { maxAttempts: 1 });
-  for (let task = await http.workers.claim({ queues: ["pay"] }); task; ) {
+  for (let task = await http.workers.claim({ queues: ["pay"] }); task;) {
     await http.workers.nack(task.id, { leaseToken: task.leaseToken });
     task = await http.workers.claim({ queues: ["pay"] });
   }

@@ -8,7 +8,7 @@
  */
 import * as runner from "node:test";
 import { pathToFileURL } from "node:url";
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 /** Time that the process may stay alive after its last test. */
 const exitTimeoutMs = 60_000;

@@ -49,7 +49,7 @@ function compile(path) {
   const options = {
     loader: "ts",
     format: "esm",
-    target: "node20",
+    target: "node26",
     sourcemap: "inline",
     sourcesContent: false,
     sourcefile: path,

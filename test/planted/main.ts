@@ -75,7 +75,7 @@ async function bundle(bug: Planted, outfile: string, sources: Sources): Promise<
     platform: "node",
     format: "esm",
     // From 20.10 on, esbuild keeps the import attribute that the time zone data needs.
-    target: "node20.10",
+    target: "node26",
     packages: "external",
     plugins: [plant],
     logLevel: "silent",

@@ -24,7 +24,7 @@ export function findStaleBugs(bugs: readonly Planted[]): Map<string, string> {
       symlinkSync(join(root, name), join(copy, name));
     }
     // One compiler run checks all bugs that do not overlap. The others wait for the next round.
-    for (let pending = bugs; pending.length > 0; ) {
+    for (let pending = bugs; pending.length > 0;) {
       cpSync(join(root, "src"), join(copy, "src"), { recursive: true });
       const round = pending.filter((bug) => tryPlant(copy, bug));
       if (round.length === 0) {

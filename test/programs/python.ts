@@ -107,7 +107,7 @@ class PythonRun {
   /** A list is no snapshot, so it must show twice in a row that all tasks have finished. */
   private async untilQuiet(): Promise<void> {
     const startMs = Date.now();
-    for (let count = 0; count < 2; ) {
+    for (let count = 0; count < 2;) {
       await Promise.all([delay(pollMs), this.actions]);
       count = (await this.operator.listTasks()).every(isFinished) ? count + 1 : 0;
       const lastMs = this.events.findLast(({ kind }) => kind === "attempt")?.ms ?? 0;

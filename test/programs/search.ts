@@ -74,7 +74,7 @@ export async function shrink(failure: Failure): Promise<Failure> {
     }
     return null;
   };
-  for (let skipped = 0, isSmaller = false; left > 0; ) {
+  for (let skipped = 0, isSmaller = false; left > 0;) {
     const candidate = [...simplifications(best.trial)][skipped] as Trial | undefined;
     if (candidate === undefined && !isSmaller) break;
     const found = candidate && (await reproduce(candidate));

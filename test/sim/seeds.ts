@@ -47,8 +47,7 @@ async function buildPlayer(): Promise<string> {
     bundle: true,
     platform: "node",
     format: "esm",
-    // From 20.10 on, esbuild keeps the import attribute that the time zone data needs.
-    target: "node20.10",
+    target: "node26",
     packages: "external",
     logLevel: "error",
   });

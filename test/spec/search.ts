@@ -94,7 +94,7 @@ export async function shrink(failure: Failure): Promise<Failure> {
     return true;
   };
   const steps = () => best.sequence.steps;
-  for (let before: Failure | null = null; before !== best; ) {
+  for (let before: Failure | null = null; before !== best;) {
     before = best;
     if (best.sequence.shards > 1) await keepIfFailing({ shards: 1 });
     for (let size = steps().length >> 1; size >= 1; size >>= 1) {
@@ -103,7 +103,7 @@ export async function shrink(failure: Failure): Promise<Failure> {
       }
     }
     for (let at = 0; at < steps().length; at++) {
-      for (let i = 0; at < steps().length; ) {
+      for (let i = 0; at < steps().length;) {
         const simpler = simplerSteps(steps()[at] as Step)[i];
         if (!simpler) break;
         if (!(await keepIfFailing({ steps: steps().with(at, simpler) }))) i++;

@@ -61,7 +61,7 @@ export class Trial {
   private async wait(ms: number): Promise<void> {
     const { model, product } = this;
     const { loop } = product;
-    for (const end = loop.now + ms; loop.now < end; ) {
+    for (const end = loop.now + ms; loop.now < end;) {
       loop.now = Math.min(end, loop.nextAt, model.nextDue);
       if (loop.now === loop.nextAt) await loop.runInstant();
       const hasResponse = this.claims.some(({ exchange }) => exchange.response !== null);

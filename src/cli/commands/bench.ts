@@ -320,7 +320,7 @@ async function removeTasks(session: CliSession, queue: string): Promise<void> {
   const client = await session.client();
   const states = ["ready", "leased", "completed"] as const;
   try {
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const done = await client.queues.purge(queue, { states, limit: backlogMax });
       more = done.more || done.purged === backlogMax;
     }

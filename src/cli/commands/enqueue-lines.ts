@@ -151,7 +151,7 @@ export class LineSender {
 
   /** Retries until every line is created or rejected, or the rest is abandoned. */
   private async sendAll(lines: readonly Line[]): Promise<void> {
-    for (let rest = lines; rest.length > 0; ) {
+    for (let rest = lines; rest.length > 0;) {
       const outcomes = this.failure === null && !this.signal.aborted ? await this.call(rest) : [];
       const again = rest.filter((line, i) => !this.record(line, outcomes[i]));
       if (again.length === 0) return;

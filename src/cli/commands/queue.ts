@@ -222,7 +222,7 @@ async function runBulkAction(
   let count = 0;
   let rejected: number | undefined;
   try {
-    for (let more = true; more && count < limit; ) {
+    for (let more = true; more && count < limit;) {
       const step = Math.min(sliceTasks, limit - count);
       const filter = { ...(ids.length > 0 && { ids }), limit: step };
       const done = await (verb === "retry"
@@ -313,7 +313,7 @@ async function* eventsUntilNow(
 ): AsyncGenerator<QueueEventRecord> {
   const numberOf = (cursor: string) => Number(cursor.split("-")[1]);
   const end = numberOf((await queues.readEventLog(queue)).cursor);
-  for (let { after } = options; ; ) {
+  for (let { after } = options; ;) {
     const page = await queues.readEventLog(queue, { after, operation: options.operation });
     if (page.isTruncated) options.onTruncated();
     yield* page.events;

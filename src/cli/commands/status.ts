@@ -277,7 +277,7 @@ export function nodeRow(node: ClusterNodeRecord): readonly Cell[] {
 /** Formats shard numbers as ranges: 0-3,7. */
 function shardsText(shards: readonly number[]): string {
   const parts: string[] = [];
-  for (let i = 0; i < shards.length; ) {
+  for (let i = 0; i < shards.length;) {
     let to = i;
     while (shards[to + 1] === (shards[to] ?? 0) + 1) to++;
     parts.push(to === i ? `${shards[i]}` : `${shards[i]}-${shards[to]}`);

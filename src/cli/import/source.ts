@@ -198,7 +198,7 @@ export class RedisQueue {
 
   /** Ends the old producers' access to the schedulers that were moved. */
   async unlistMoved(): Promise<void> {
-    for (let left = 1; left > 0; )
+    for (let left = 1; left > 0;)
       left = Number(await this.run(unlistMovedScript, `${constants.importBatchJobs}`));
   }
 

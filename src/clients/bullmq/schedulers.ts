@@ -288,7 +288,7 @@ export async function listSchedulers(
   const { from, to } = rangeOf(start, end, length);
   const found: string[] = [];
   let cursor: string | undefined;
-  for (let left = to - from; left > 0; ) {
+  for (let left = to - from; left > 0;) {
     const limit = Math.min(left, constants.batchItems);
     const query = { order: asc ? "asc" : "desc", offset: from, limit, cursor } as const;
     const page = await connection.query("listRepeats", query);

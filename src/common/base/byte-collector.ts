@@ -46,7 +46,7 @@ export class ByteCollector {
   /** Copies bytes[from..to). */
   add(bytes: Buffer, from: number, to: number): void {
     const { blockBytes } = this.pool;
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       const used = this.length % blockBytes;
       if (used === 0) this.blocks.push(this.pool.take());
       const block = this.blocks[this.blocks.length - 1] as Buffer;

@@ -5,12 +5,7 @@
 
 /** What has to change. The server and the client commands map each kind to an exit code. */
 export type SystemErrorKind =
-  | "path"
-  | "permission"
-  | "storage"
-  | "resources"
-  | "address"
-  | "network";
+  "path" | "permission" | "storage" | "resources" | "address" | "network";
 
 export interface SystemError {
   readonly kind: SystemErrorKind;

@@ -15,7 +15,7 @@ export function TaskOutputPanel(props: { readonly id: string; readonly isRunning
   const { id, isRunning } = props;
   const read = useRef({ position: 0, parts: new Map<string, string>() }).current;
   const load = async (signal: AbortSignal): Promise<string> => {
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const query = { position: read.position };
       const page = await call<TaskOutputJson>(`tasks/${pathOf(id)}/output`, { query, signal });
       signal.throwIfAborted();

@@ -88,11 +88,7 @@ interface DirectResults {
 
 /** Any command in the log. */
 export type Command =
-  | CreateCommand
-  | ClaimCommand
-  | SettleCommand
-  | ExpireCommand
-  | CommandIn<RegisteredType>;
+  CreateCommand | ClaimCommand | SettleCommand | ExpireCommand | CommandIn<RegisteredType>;
 
 /** A command that is admitted as a whole. The groups of a create are admitted one by one. */
 export type NonCreateCommand = Exclude<Command, CreateCommand>;

@@ -227,10 +227,7 @@ export type NetworkMessage =
 
 /** The messages between a core and its own driver. */
 export type StorageMessage =
-  | StorageAppendMessage
-  | StorageAppendResponse
-  | StorageApplyMessage
-  | StorageApplyResponse;
+  StorageAppendMessage | StorageAppendResponse | StorageApplyMessage | StorageApplyResponse;
 
 export type RaftMessage = NetworkMessage | StorageMessage;
 

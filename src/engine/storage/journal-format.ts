@@ -133,7 +133,7 @@ function recordEnd(file: Buffer, at: number): number | null {
 }
 
 function readRows(body: Buffer, rows: KvRow[]): void {
-  for (let at = 0; at < body.length; ) {
+  for (let at = 0; at < body.length;) {
     const keyAt = at + journalOverhead.row;
     const valueAt = keyAt + body.readUInt16BE(at);
     at = valueAt + body.readUInt32BE(at + 2);

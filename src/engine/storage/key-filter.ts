@@ -137,7 +137,7 @@ export class KeyFilter {
     const ranges = from < to ? this.#prefixes[bytes[from] as number] : undefined;
     if (ranges === undefined) return undefined;
     let low = 0;
-    for (let high = ranges.length - 1; low < high; ) {
+    for (let high = ranges.length - 1; low < high;) {
       const middle = (low + high + 1) >> 1;
       if (isBefore(bytes, from, to, (ranges[middle] as KeyRange).gte)) high = middle - 1;
       else low = middle;

@@ -172,7 +172,7 @@ export class ShardClient {
   ): Promise<Result> {
     const { routes, router } = this;
     const untilMs = router.nowMs() + waitMs;
-    for (let current = args, leftMs = waitMs; ; ) {
+    for (let current = args, leftMs = waitMs; ;) {
       const [replica, reads] = [routes.replica(shard), routes.reads(shard)];
       const wait = { waitMs: leftMs, signal };
       const isDropped = () => routes.replica(shard) !== replica;

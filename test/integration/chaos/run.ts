@@ -285,7 +285,7 @@ class Run {
       const found = code === "not_found" ? null : (body ?? (await this.request<TaskJson>(route)));
       listed.push({ ...storedTask(task), read: found && storedTask(found) });
     };
-    for (let query = ""; ; ) {
+    for (let query = ""; ;) {
       const page = await this.request<{ tasks: TaskJson[]; cursor?: string }>(
         `GET /tasks?limit=25${query}`,
       );

@@ -1,7 +1,7 @@
 /** How a client gets from one URL to the gRPC port and to the other nodes. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer as createHttp2Server } from "node:http2";
+import { createServer as createHttp2Server, type ServerHttp2Stream } from "node:http2";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { after, before, type TestContext, test } from "node:test";
@@ -82,7 +82,7 @@ test("HTTP is used if the gRPC port is closed, silent, or belongs to another clu
 
 test("an advertised address gets no token before it has named the cluster", async (t) => {
   const received: string[] = [];
-  const stranger = createHttp2Server().on("stream", (stream, headers) => {
+  const stranger = createHttp2Server().on("stream", (stream: ServerHttp2Stream, headers) => {
     received.push(JSON.stringify(headers));
     stream.on("data", (data) => received.push(String(data))).on("error", () => undefined);
     stream.respond({ ":status": 200, "quorumq-cluster-id": "another" }, { endStream: true });

@@ -74,7 +74,7 @@ async function createKeyed(url: string) {
 
 async function idsOn(url: string): Promise<readonly string[]> {
   const ids: string[] = [];
-  for (let cursor = ""; ; ) {
+  for (let cursor = ""; ;) {
     const query = `queue=mail&limit=1000${cursor && `&cursor=${encodeURIComponent(cursor)}`}`;
     const page = await call<{ tasks: TaskJson[]; cursor?: string }>(url, `/tasks?${query}`);
     assert.ok(page, "a page of tasks");

@@ -60,7 +60,7 @@ afterEach(async () => {
 async function tasksOn(url: string): Promise<ReadonlyMap<string, string>> {
   const found = new Map<string, string>();
   for (const queue of queues) {
-    for (let cursor = ""; ; ) {
+    for (let cursor = ""; ;) {
       const query = new URLSearchParams({
         queue,
         limit: "1000",
@@ -103,7 +103,7 @@ async function readHere(file: string): Promise<ReadonlyMap<string, string>> {
     for (const queue of queues) {
       for (const states of [["completed"], others] as const) {
         const filter = { tenant: defaultTenant, queue, states: maskOf(states), tag: null };
-        for (let after: string | null = ""; after !== null; ) {
+        for (let after: string | null = ""; after !== null;) {
           const bounds = { after, limit: 1000, rows: constants.listRowsExamined };
           const scan: Scan = await shard.reads.query(scanQuery, { filter, bounds });
           for (const ref of scan.refs) {

@@ -92,7 +92,7 @@ async function untilIdle(pid: number): Promise<void> {
     const [user, system] = readFileSync(`/proc/${pid}/stat`, "utf8").split(" ").slice(13);
     return Number(user) + Number(system);
   };
-  for (let idleMs = 0; idleMs <= Math.max(constants.logTrimMs, constants.compactRoundMs); ) {
+  for (let idleMs = 0; idleMs <= Math.max(constants.logTrimMs, constants.compactRoundMs);) {
     const before = cpuTicks();
     await sleep(1_000);
     idleMs = cpuTicks() - before < 10 ? idleMs + 1_000 : 0;

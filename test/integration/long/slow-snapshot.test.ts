@@ -19,7 +19,7 @@ let cluster: Cluster;
 afterEach(() => cluster.stop());
 
 async function fill(node: ClusterNode): Promise<void> {
-  for (let made = 0; made < tasksCount; ) {
+  for (let made = 0; made < tasksCount;) {
     const tasks = Array.from({ length: tasksPerBatch }, () => ({
       queue: "bulk",
       // random data, which a store cannot compress

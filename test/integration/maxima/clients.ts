@@ -64,7 +64,7 @@ export async function withPlainStream<T>(
   const call = client.Stream();
   const events = on(call, "data");
   const next = async (): Promise<Message> => {
-    const [event] = (await events.next()).value;
+    const [event] = (await events.next()).value ?? [];
     if (event.error) throw new Error(`${event.error.code}: ${event.error.message}`);
     return event.cluster ? next() : event;
   };
@@ -107,7 +107,7 @@ export const producers: Readonly<Record<string, Create>> = {
         };
       });
       write({ createBatch: { tasks } });
-      for (let left = tasks.length; left > 0; ) {
+      for (let left = tasks.length; left > 0;) {
         const { acks } = (await next()).createAckBatch;
         for (const ack of acks) checkAck(ack);
         left -= acks.length;

@@ -21,7 +21,7 @@ export async function writeRows(
   rows: { readonly from: number; readonly to: number; readonly bytes: number },
   perBatch: number,
 ): Promise<void> {
-  for (let i = rows.from; i < rows.to; ) {
+  for (let i = rows.from; i < rows.to;) {
     const batch = kv.batch();
     for (let n = 0; n < perBatch && i < rows.to; n++, i++) {
       batch.put(rowKey(i), rowValue(i, rows.bytes));

@@ -161,7 +161,7 @@ function fill(path: string): void {
   try {
     for (const size of [65_536, 4096, 1]) {
       const chunk = Buffer.alloc(size, 1);
-      for (let more = true; more; ) more = tryWrite(fd, chunk);
+      for (let more = true; more;) more = tryWrite(fd, chunk);
     }
   } finally {
     closeSync(fd);

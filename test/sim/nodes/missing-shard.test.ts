@@ -70,7 +70,7 @@ test("a batch is read without the tasks of the missing shard, but not awaited", 
     const { total, missingShards } = await node.call(`GET /v1/batches/${batchId}`);
     assert.deepEqual([total, missingShards], [2, [1]]);
     const results: unknown[] = [];
-    for (let query: string | null = ""; query !== null; ) {
+    for (let query: string | null = ""; query !== null;) {
       const page: Record<string, unknown> = await node.call(
         `GET /v1/batches/${batchId}/results?limit=1${query}`,
       );

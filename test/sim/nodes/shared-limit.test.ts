@@ -49,7 +49,7 @@ async function runRound(cluster: NodeCluster, random: Stream, name: string): Pro
       await cluster.sleep(150);
       await node.call(`POST /v1/tasks/${id}/result`, { leaseToken, state: "completed" });
     };
-    for (let left = own.length * keys.length; left > 0; ) {
+    for (let left = own.length * keys.length; left > 0;) {
       const claim = { queues: own, count: 10, waitSeconds: 5 };
       const claimed = await node.call<Claimed>("POST /v1/tasks/claim/bulk", claim);
       running.push(...(claimed.tasks ?? []).map(complete));

@@ -198,7 +198,7 @@ export class Model {
 
   /** Does everything that is due, and everything that follows from it. */
   update(): void {
-    for (let before = -1; before !== this.moves; ) {
+    for (let before = -1; before !== this.moves;) {
       before = this.moves;
       for (const rules of this.rules) rules.update?.();
     }

@@ -113,14 +113,7 @@ export interface Lease {
 
 /** How a task came to exist. */
 export type Origin =
-  | "client"
-  | "unique"
-  | "workflow"
-  | "schedule"
-  | "copy"
-  | "deadLetter"
-  | "child"
-  | "batch";
+  "client" | "unique" | "workflow" | "schedule" | "copy" | "deadLetter" | "child" | "batch";
 
 export interface Task {
   /** The name by which requests refer to the task. */

@@ -76,7 +76,7 @@ export class Workflow {
     const staysFailed = (member: Member) =>
       hasFailed(member) &&
       (refused.has(member) || !(this.mayRevive(member) || selected.includes(member.task)));
-    for (let size = -1; size !== refused.size; ) {
+    for (let size = -1; size !== refused.size;) {
       size = refused.size;
       const isDoomed = this.members.some((member) => staysFailed(member) && this.isFatal(member));
       for (const member of this.members) {

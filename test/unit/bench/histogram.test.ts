@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LatencyHistogram } from "../../../bench/measure/histogram.ts";
 
 function histogramOf(values: readonly number[]): LatencyHistogram {
@@ -9,9 +9,11 @@ function histogramOf(values: readonly number[]): LatencyHistogram {
   return histogram;
 }
 
-test("a quantile is at most 3.2 % above the exact value, and never below", () => {
-  const values = fc.array(fc.integer({ min: 0, max: 600_000_000 }), { minLength: 1 });
-  fc.assert(
+test("a quantile is at most 3.2 % above the exact value, and never below", async () => {
+  const values = fc.array(fc.integer({ min: 0, max: 600_000_000 }), {
+    minLength: 1,
+  });
+  await fc.assert(
     fc.property(values, fc.double({ min: 0.01, max: 1, noNaN: true }), (list, share) => {
       const sorted = [...list].sort((a, b) => a - b);
       const exact = sorted[Math.ceil(share * sorted.length) - 1] as number;

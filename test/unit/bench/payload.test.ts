@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createPayload, numberOf, setNumber } from "../../../bench/load/payload.ts";
 
-test("reads the task number at any offset in a frame", () => {
+test("reads the task number at any offset in a frame", async () => {
   const number = fc.integer({ min: 0, max: 999_999_999_999 });
   const bytes = fc.integer({ min: 14, max: 2000 });
-  fc.assert(
+  await fc.assert(
     fc.property(number, bytes, fc.integer({ min: 0, max: 50 }), (task, size, before) => {
       const payload = createPayload(size);
       setNumber(payload, task);

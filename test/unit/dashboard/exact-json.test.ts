@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ExactNumber, parseExact, writeExact } from "../../../src/dashboard/pure/exact-json.ts";
 
 describe("exact JSON", () => {
@@ -31,7 +31,7 @@ describe("exact JSON", () => {
     assert.equal(({} as Record<string, unknown>)["id"], undefined);
   });
 
-  test("round-trips arbitrary JSON", () => {
+  test("round-trips arbitrary JSON", async () => {
     const number = fc.oneof(
       fc.double({ noNaN: true, noDefaultInfinity: true }).map((value) => JSON.stringify(value)),
       fc.bigInt().map(String),
@@ -43,7 +43,7 @@ describe("exact JSON", () => {
       fc.jsonValue().map((value) => JSON.stringify(value)),
     );
     const document = fc.array(text).map((items) => `[${items.join()}]`);
-    fc.assert(
+    await fc.assert(
       fc.property(document, (json) => {
         // Objects reorder integer-like keys.
         fc.pre(!/"\d+":/u.test(json));

@@ -2,7 +2,7 @@
  * Sends HTTP requests with node:http, which takes a fraction of the CPU time of fetch, bypasses the
  * web proxy, and supports client certificates.
  *
- * From Node 24 on, and in other runtimes, fetch can honor HTTP_PROXY. That variable is set for web
+ * In Node.js and in other runtimes, fetch can honor HTTP_PROXY. That variable is set for web
  * traffic, and such a proxy rejects or cannot reach local and internal hosts. So
  * nodes are contacted directly, and the proxy (subject to NO_PROXY) is used only for nodes
  * that are unreachable from here.

@@ -84,7 +84,7 @@ async function* followEventLog(
   { onTruncated, operation, after }: FollowEventLogQuery,
   call: CallOptions,
 ): AsyncGenerator<types.QueueEventRecord, never> {
-  for (let cursor = after; ; ) {
+  for (let cursor = after; ;) {
     const query = { after: cursor, operation, waitSeconds: constants.eventFollowSeconds };
     const page = await http.call("readEventLog", [queue], { fields: query, call });
     if (page.isTruncated) {

@@ -97,7 +97,7 @@ export function createScheduleCalls(api: Api): ScheduleCalls {
     run: (name, options) => api.call("runSchedule", [name], options, { isRepeatable: false }),
     async backfill(name, options) {
       const runs: types.RequestedRunRecord[] = [];
-      for (let { fields, call } = inputOf("backfillSchedule", options); ; ) {
+      for (let { fields, call } = inputOf("backfillSchedule", options); ;) {
         const step = await api.send("backfillSchedule", [name], { fields, call });
         runs.push(...step.runs);
         if (step.next === undefined) return runs;

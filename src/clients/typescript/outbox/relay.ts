@@ -218,7 +218,7 @@ class PollingRelay implements OutboxRelay {
   /** Tries each deferred row once, and returns the number of tasks created. */
   private async sweep(sender: RowSender): Promise<number> {
     let created = 0;
-    for (let afterId = "0"; !this.isStopping; ) {
+    for (let afterId = "0"; !this.isStopping;) {
       const claim = await this.store.claimDeferred(afterId);
       if (claim === null) break;
       created += await this.relay(sender, claim);

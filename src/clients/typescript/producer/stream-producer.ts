@@ -171,7 +171,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
   withdrawCalls(): void {
     const calls = new Set(this.calls.all().filter((call) => !call.isKeyed && !mayHaveEffect(call)));
     // A call that stays keeps its frames, and thus the other calls in them.
-    for (let size = -1; size !== calls.size; ) {
+    for (let size = -1; size !== calls.size;) {
       size = calls.size;
       for (const call of calls)
         if (call.frames.some((frame) => isResentWithout(calls, frame))) calls.delete(call);

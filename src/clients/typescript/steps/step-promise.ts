@@ -65,7 +65,7 @@ export class StepPromise extends Promise<unknown> {
   #outcome: Outcome | null = null;
 
   static {
-    Object.defineProperty(StepPromise.prototype, "constructor", {
+    void Object.defineProperty(StepPromise.prototype, "constructor", {
       get(this: object) {
         if (#awaits in this) {
           this.#awaits++;

@@ -114,7 +114,7 @@ function drive(
   steps: Steps<StoredForm>,
   last: Trial,
 ): StoredForm | Promise<StoredForm> {
-  for (let step = steps.next(last); ; ) {
+  for (let step = steps.next(last); ;) {
     if (step.done) return step.value;
     const trial = tryCandidate(schema, step.value);
     if (isThenable(trial)) return trial.then(drive.bind(null, schema, steps));
@@ -176,7 +176,7 @@ class Search {
     if (isOutputStable) this.draft = parsed;
     else {
       this.unstable = (yield* this.differences([])) ?? new Set([""]);
-      for (let edits = editsBelow([], input, parsed); edits.length > 0; ) {
+      for (let edits = editsBelow([], input, parsed); edits.length > 0;) {
         const failed = yield* this.tryGroups(this.worthTrying(groupsOf(edits)));
         edits = failed.flatMap((edit) => edit.split());
       }

@@ -186,7 +186,7 @@ export class OutputWriter implements OutputSink {
 
   private async read(id: string, leaseToken: number): Promise<StoredOutput> {
     const parts = new Map<string, string>();
-    for (let position = 0; ; ) {
+    for (let position = 0; ;) {
       const page = await this.batcher.call("getOutput", [id], { fields: { position } });
       for (const chunk of page.chunks) applyChunk(parts, this.decode(chunk as OutputChunk));
       position = page.position;

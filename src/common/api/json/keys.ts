@@ -32,7 +32,7 @@ export class KeyHash {
     if (isEscaped) {
       this.a = a;
       this.b = b;
-      for (let i = from; i < to; ) {
+      for (let i = from; i < to;) {
         if (bytes[i] === backslash) i = addEscape(this, bytes, i, to);
         else this.add(bytes[i++] as number);
       }

@@ -75,7 +75,7 @@ export class TaskFrame {
   }
 
   private scan(reader: WireReader, end: number): void {
-    for (let i = 0; reader.at < end; ) {
+    for (let i = 0; reader.at < end;) {
       reader.end = end;
       const start = reader.at;
       const tag = reader.varint();

@@ -207,7 +207,7 @@ function readMessage(reader: wire.WireReader, fields: Fields): object {
     const isVarint = type === "uint" || type === "bool";
     if (isVarint && label === "repeated" && tag % 8 === 2) {
       // Repeated integers are normally packed, but a writer may also send them one by one.
-      for (const to = reader.span(); reader.at < to; )
+      for (const to = reader.span(); reader.at < to;)
         (message[name] as number[]).push(reader.varint());
     } else if (type === undefined || tag % 8 !== (isVarint ? 0 : 2)) reader.skip(tag);
     else if (label === "repeated") (message[name] as unknown[]).push(readValue(reader, type));

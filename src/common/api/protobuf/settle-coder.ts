@@ -43,12 +43,7 @@ export const settleArms = {
 } as const;
 
 export type SettleFrameKind =
-  | "result"
-  | "nack"
-  | "heartbeat"
-  | "abandon"
-  | "release"
-  | "result_batch";
+  "result" | "nack" | "heartbeat" | "abandon" | "release" | "result_batch";
 
 const kindsByArm: Readonly<Record<number, SettleFrameKind>> = {
   [settleArms.result]: "result",

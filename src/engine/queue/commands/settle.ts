@@ -41,7 +41,7 @@ export function locateSettle({ ids }: State, command: SettleCommand): SettleComm
   while (!isKeyed && reader.nextGroup()) isKeyed = reader.isKeyed;
   if (!isKeyed) return command;
   const writer = new SettleGroupWriter(groups.length);
-  for (const own = new SettleGroupReader(groups); own.nextGroup(); ) {
+  for (const own = new SettleGroupReader(groups); own.nextGroup();) {
     if (own.isKeyed && ids.find(groups, own.keyFrom)) writer.addAt(own, ids);
     else writer.addGroup(own);
   }
@@ -151,7 +151,7 @@ export function confirmRevoked(
   { codes }: SettleResult,
 ): void {
   const reader = new SettleGroupReader(command.groups);
-  for (let item = 0; reader.nextGroup(); ) {
+  for (let item = 0; reader.nextGroup();) {
     for (let i = 0; i < reader.count; i++, item++) {
       reader.nextItem();
       if (codes[item] === 0 || reader.op === settleOps.heartbeat) continue;

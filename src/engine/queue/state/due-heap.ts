@@ -64,7 +64,7 @@ export class DueHeap<T extends DueItem> {
   }
 
   private up(item: T): void {
-    for (let at = item.heapAt; at > 0; ) {
+    for (let at = item.heapAt; at > 0;) {
       const above = (at - 1) >> 1;
       const parent = this.items[above] as T;
       if (parent.dueMs <= item.dueMs) break;
@@ -75,7 +75,7 @@ export class DueHeap<T extends DueItem> {
   }
 
   private down(item: T): void {
-    for (let at = item.heapAt; ; ) {
+    for (let at = item.heapAt; ;) {
       let below = 2 * at + 1;
       if (below >= this.items.length) break;
       const right = this.items[below + 1];

@@ -170,7 +170,7 @@ export class ReadyList {
 
   /** Fills an empty list from a packed one. */
   unpack(text: string): void {
-    for (let at = 1; at < text.length; ) {
+    for (let at = 1; at < text.length;) {
       const [seq, readyAt] = [readU64(text, at), readU48(text, at + 8)];
       const from = at + 15;
       at = from + text.charCodeAt(from - 1);

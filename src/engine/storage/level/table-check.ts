@@ -115,7 +115,7 @@ function* checkBlock(path: string, table: Buffer, { at, size }: BlockHandle): Sl
   if (end + trailerBytes > table.length) throw corrupt(path, `block at ${at}: ${size} bytes`);
   let crc = 0;
   // A slice ends at each multiple of `stepBytes` in the file, however large the blocks are.
-  for (let from = at; from <= end; ) {
+  for (let from = at; from <= end;) {
     const to = Math.min(from - (from % stepBytes) + stepBytes, end + 1);
     crc = crc32c(table, from, to, crc);
     if (to % stepBytes === 0) yield;

@@ -74,7 +74,7 @@ export class MessageAssembler {
    */
   write(chunk: Buffer): Buffer[] {
     const messages: Buffer[] = [];
-    for (let at = 0; at < chunk.length && !this.isClosed; ) {
+    for (let at = 0; at < chunk.length && !this.isClosed;) {
       if (messages.length === messagesPerChunk) {
         this.call.pause();
         this.call.unshift(chunk.subarray(at));

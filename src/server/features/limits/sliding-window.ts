@@ -103,7 +103,7 @@ export class SlidingWindow {
   /** Removes and returns the permits that expired first. */
   private takeExpired(count: number): Bucket[] {
     const taken: Bucket[] = [];
-    for (let left = count; left > 0 && this.expired.length > 0; ) {
+    for (let left = count; left > 0 && this.expired.length > 0;) {
       const [first, ...rest] = this.expired as [Bucket, ...Bucket[]];
       const amount = Math.min(left, first.count);
       taken.push({ atMs: first.atMs, count: amount });

@@ -251,7 +251,7 @@ class Planner {
     let low = this.nextMs;
     const second = yield* this.after(low);
     if (second === exhausted || second >= endMs) return low;
-    for (let high = endMs - 1; low < high; ) {
+    for (let high = endMs - 1; low < high;) {
       const middle = Math.ceil((low + high) / 2);
       const found = yield* this.after(middle - 1);
       if (found !== exhausted && found < endMs) low = found;

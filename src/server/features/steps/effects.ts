@@ -53,7 +53,7 @@ const itemWork = 1024;
 /** Processes items until the FIFO is empty or the budget of one command is used. */
 export function processStepBacklog(state: State): void {
   const backlog = stepBacklogOf(state);
-  for (let work = 0; backlog.first < backlog.next && work < constants.stepWorkBytes; ) {
+  for (let work = 0; backlog.first < backlog.next && work < constants.stepWorkBytes;) {
     const key = backlogKeyAt(backlog.first++);
     const row = rowOrNull(state, key);
     state.overlay.remove(key);

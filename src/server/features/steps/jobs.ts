@@ -91,7 +91,7 @@ export class StepCourier implements Job {
     this.errands.set(name, own);
     const run = async () => {
       let pauseMs: number | null = null;
-      for (own.pause = null; own.isDue || pauseMs === 0; ) {
+      for (own.pause = null; own.isDue || pauseMs === 0;) {
         own.isDue = false;
         const replica = this.isStopped ? null : shards.routes.replica(shard);
         pauseMs = replica?.leads ? await errand(replica.state).catch(retryLater) : null;
@@ -204,7 +204,7 @@ export class StepCourier implements Job {
   ): Promise<BatchDependent[]> {
     const all: BatchDependent[] = [];
     const seen = new Set(taskIds);
-    for (let generation = [...seen]; generation.length > 0; ) {
+    for (let generation = [...seen]; generation.length > 0;) {
       const from = all.length;
       for (const shard of this.deps.shards.ids) {
         const ids = generation.filter((id) => shardOfTaskNamed(state, id) === shard);

@@ -283,7 +283,7 @@ async function visitRows(
       yield;
     }
   }
-  for (let gte = prefix; gte < endOfPrefix(prefix); ) {
+  for (let gte = prefix; gte < endOfPrefix(prefix);) {
     const { keys, end } = await readKeys(shard, gte, endOfPrefix(prefix));
     await shard.inSlices(tenant, visitEach(keys));
     gte = end;

@@ -221,7 +221,7 @@ class ChangeSubmitter {
 
   async submit(all: readonly IndexedChange[]): Promise<void> {
     const { tenant, outcomes } = this;
-    for (let from = 0, countMax = all.length; from < all.length; ) {
+    for (let from = 0, countMax = all.length; from < all.length;) {
       const { changes, bytes } = nextCommand(all, from, countMax);
       try {
         const command = { kind: "changeSteps", tenant, changes } as const;

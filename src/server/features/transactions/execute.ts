@@ -36,9 +36,7 @@ import { deleteValue, putValue, readValue } from "./values.ts";
 
 /** What an operation returns. The property names are those of the API. */
 type Output =
-  | { readonly count: number }
-  | { readonly revision: number }
-  | { readonly cursor: string };
+  { readonly count: number } | { readonly revision: number } | { readonly cursor: string };
 
 /** Executes the transactions of one command. */
 export class TransactionExecutor {

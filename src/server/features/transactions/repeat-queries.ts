@@ -33,7 +33,7 @@ export const repeatPageQuery: Query<RepeatPageArgs, RepeatPageView> = {
     const rows = Math.min(offset + limit + 1, transactionConstants.sectionReadRows);
     const positions: string[] = [];
     let after = offset < count ? args.after : null;
-    for (let skipped = 0; after !== null && positions.length <= limit; ) {
+    for (let skipped = 0; after !== null && positions.length <= limit;) {
       const batch: SectionBatch = await scanRows(shard, prefix, { after, isDescending, rows });
       for (const { position, value } of batch.entries) {
         if (!isValuePresent(state, queue, decodeStoredValue(value), 0)) continue;

@@ -32,7 +32,7 @@ function* viewValues(
   keys: readonly string[],
 ): Slices<(ValueView | null)[]> {
   const views: (ValueView | null)[] = [];
-  for (let bytes = 0; views.length < keys.length && bytes < constants.listBytes; ) {
+  for (let bytes = 0; views.length < keys.length && bytes < constants.listBytes;) {
     const view = queue ? viewValue(shard, queue, keys[views.length] as string) : null;
     bytes += Buffer.byteLength(JSON.stringify(view));
     if (views.push(view) % 64 === 0) yield;

@@ -84,7 +84,7 @@ async function* chunksOf(
   file: StoreFile,
   pool: ChunkPool,
 ): AsyncGenerator<Buffer> {
-  for (let at = 0; at < file.bytes; ) {
+  for (let at = 0; at < file.bytes;) {
     const block = pool.take();
     const bytes = await copy.read(file, at, block.length, block);
     pool.track(block, bytes);

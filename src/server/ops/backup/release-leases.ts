@@ -102,7 +102,7 @@ const pageBytes = 256 * 1024;
 
 /** Yields all tasks that match the filter in the order of their blocks, in pages of at most `limit`. */
 export async function* listInBlockOrder({ reads }: Shard, filter: ScanFilter, limit: number) {
-  for (let after: string | null = ""; after !== null; ) {
+  for (let after: string | null = ""; after !== null;) {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     const scan: Scan = await reads.query(scanQuery, { filter, bounds });
     yield scan.refs;
@@ -119,7 +119,7 @@ export async function* readTaskPages(
   for await (const all of pages) {
     let page: { readonly id: Buffer; readonly task: TaskRead | null }[] = [];
     let bytes = 0;
-    for (let at = 0; at < all.length; ) {
+    for (let at = 0; at < all.length;) {
       const refs = all.slice(at);
       const tasks = await reads.query(tasksQuery, { tenant, refs });
       const added = tasks.reduce((sum, task) => sum + (task ? contentBytesOf(task) : 0), 0);

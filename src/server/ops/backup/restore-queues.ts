@@ -376,7 +376,7 @@ export class QueuesRestorer {
       }
     }
     const page = { tenant: this.target.tenant, queue, limit: pageTasks };
-    for (let after: string | undefined = ""; after !== undefined; ) {
+    for (let after: string | undefined = ""; after !== undefined;) {
       const keys: BlockedKeyView[] = await reads.query(blockedKeysQuery, { ...page, after });
       for (const { key, taskId, waiting } of keys) {
         if (waiting === 0 || (await this.hasTask(taskId))) continue;
@@ -633,7 +633,7 @@ async function* listQueued(shard: Shard, queue: Queue) {
 }
 
 async function* listPositioned(shard: Shard, queue: Queue) {
-  for (let after: string | null = ""; after !== null; ) {
+  for (let after: string | null = ""; after !== null;) {
     const page: Scan = await shard.reads.query(positionedTasksQuery, { queueId: queue.id, after });
     for (let at = 0; at < page.refs.length; at += pageTasks) {
       yield page.refs.slice(at, at + pageTasks);
@@ -652,7 +652,7 @@ async function* listInQueueOrder(
   const selection = { tenant, queue, section, minRank: 0, maxRank: rankMax, beforeMs: null };
   const list = { ...selection, isDescending: false, limit: pageTasks, view: "ids" } as const;
   const id = Buffer.alloc(taskIdBytes);
-  for (let next: SectionCursor | null = { after: "", offset: 0 }; next !== null; ) {
+  for (let next: SectionCursor | null = { after: "", offset: 0 }; next !== null;) {
     const page: SectionPageView = await reads.query(sectionPageQuery, { ...list, ...next });
     yield page.tasks.map((json) => {
       parseTaskId((JSON.parse(json) as { readonly id: string }).id, id);

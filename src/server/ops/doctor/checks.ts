@@ -24,27 +24,20 @@ export interface DoctorCheck {
 /** Recommended minimum for a node and its page cache. */
 const memoryBytesMin = 512 * MiB;
 const cpusMin = 2;
-/** The oldest major version of Node that still gets security fixes. */
-const supportedMajor = 22;
+/** The oldest supported major version of Node.js, as in `engines` of package.json. */
+const nodeMajorMin = 26;
 const timedatectlMs = 2000;
 
 /** @param version - in the format of process.versions.node */
 export function checkNode(version: string): DoctorCheck {
   const name = "node";
-  const [major = 0, minor = 0] = version.split(".").map(Number);
-  if (major < 20 || (major === 20 && minor < 19)) {
-    return {
-      name,
-      level: "fail",
-      detail: version,
-      advice: "needs 20.19 or newer; 24 is recommended",
-    };
-  }
-  if (major < supportedMajor) {
-    const advice = "this release line no longer gets security fixes; use 24";
-    return { name, level: "warn", detail: version, advice };
-  }
-  return { name, level: "ok", detail: version };
+  if (Number.parseInt(version, 10) >= nodeMajorMin) return { name, level: "ok", detail: version };
+  return {
+    name,
+    level: "fail",
+    detail: version,
+    advice: `needs ${nodeMajorMin} or newer`,
+  };
 }
 
 export function checkConfig(problems: readonly string[]): DoctorCheck {

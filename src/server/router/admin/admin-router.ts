@@ -231,7 +231,7 @@ export class AdminRouter implements Admin {
   ): Promise<TaskViewPage> {
     const tasks: TaskView[] = [];
     let bytes = 0;
-    for (let from = 0; from < found.length; ) {
+    for (let from = 0; from < found.length;) {
       const { source, ref } = found[from] as ScanMatch;
       let to = from + 1;
       // Blocks of different shards can have the same key if a run id names them.
@@ -402,7 +402,7 @@ export class AdminRouter implements Admin {
     const tasks = (await source.query(queueCountsQuery, { tenant, queue }))?.tasks ?? 0;
     const max = Math.min(limit, tasks);
     let count = 0;
-    for (let after: string | null = ""; after !== null && count < max && !signal.aborted; ) {
+    for (let after: string | null = ""; after !== null && count < max && !signal.aborted;) {
       const left = Math.min(max - count, constants.sliceTasks);
       const bounds = { after, limit: left, rows: constants.listRowsExamined };
       const scan: Scan = await source.query(scanQuery, { filter, bounds });

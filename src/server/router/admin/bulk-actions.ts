@@ -128,7 +128,7 @@ export class BulkRouter {
     const { readers } = survey;
     let count = 0;
     for (const reads of readers) {
-      for (let after: string | null = ""; after !== null; ) {
+      for (let after: string | null = ""; after !== null;) {
         const from: string = after;
         const scan: Scan | undefined = await survey.attempt(reads.id, () =>
           this.scan(scanFilterOf(tenant, filter), reads, from, constants.listPage),

@@ -441,7 +441,7 @@ export class Waiters implements WaiterOwner {
       counts.set(queue, (counts.get(queue) ?? 0) + count);
     }
     for (const [queue, count] of counts) {
-      for (let left = count; left > 0; ) {
+      for (let left = count; left > 0;) {
         const waiter = this.lists.first(queue.tenant.name, queue.name, false);
         if (!waiter) break;
         this.leaveLists(waiter);

@@ -31,7 +31,7 @@ export function* decodeJsonInSlices<T>(body: Buffer): Slices<T> {
   if (!body.includes(10)) return decodeJson<T>(body);
   const items: unknown[] = [];
   // The first line starts after the opening bracket. Each ends with a comma or the closing one.
-  for (let from = 1; from < body.length; ) {
+  for (let from = 1; from < body.length;) {
     const lineBreak = body.indexOf(10, from);
     const end = lineBreak < 0 ? body.length : lineBreak;
     const list = Buffer.concat([Buffer.from("["), body.subarray(from, end - 1), Buffer.from("]")]);

@@ -93,7 +93,7 @@ class BatchRound {
 
   private async work(ids: readonly string[]): Promise<void> {
     const { api, id, members } = this;
-    for (const left = new Set(ids); left.size > 0; ) {
+    for (const left = new Set(ids); left.size > 0;) {
       for (const lease of await api.claim(id)) {
         must(left.has(lease.id), "only an unfinished member is delivered", id, lease.id);
         if (left.size === 1) {

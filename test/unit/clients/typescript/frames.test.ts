@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { loadSync, type MessageTypeDefinition } from "@grpc/proto-loader";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   CreateAckFrame,
   ResultAckFrame,
@@ -46,7 +46,7 @@ const bytes = fc.uint8Array({ maxLength: 300 }).map((array) => Buffer.from(array
 const token = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER });
 const taskId = fc.uuid();
 
-test("a create frame decodes to its tasks, in order, with consecutive seqs", () => {
+test("a create frame decodes to its tasks, in order, with consecutive seqs", async () => {
   const part = fc.record({
     queue: fc.stringMatching(/^[a-z]{1,40}$/u),
     priority: fc.integer({ min: 0, max: 9 }),
@@ -56,7 +56,7 @@ test("a create frame decodes to its tasks, in order, with consecutive seqs", () 
   });
   const runId = fc.option(fc.uint8Array({ minLength: 16, maxLength: 16 }));
   const parts = fc.array(part, { minLength: 1, maxLength: 5 });
-  fc.assert(
+  await fc.assert(
     fc.property(parts, fc.integer({ min: 1, max: 2 ** 40 }), runId, (drawn, firstSeq, id) => {
       const frame = encodeCreateParts(
         drawn.map(({ payloads, ...task }) => ({
@@ -100,7 +100,7 @@ test("delay, time, webhook and trace context are sent with a task", () => {
   );
 });
 
-test("a task frame decodes to the tasks that were sent, and completes as a whole", () => {
+test("a task frame decodes to the tasks that were sent, and completes as a whole", async () => {
   const task = fc.record({
     id: taskId,
     command: fc.string({ maxLength: 40 }),
@@ -110,7 +110,7 @@ test("a task frame decodes to the tasks that were sent, and completes as a whole
     trace_state: fc.string({ maxLength: 20 }),
   });
   const arm = fc.constantFrom("task", "task_batch");
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(task, { minLength: 1, maxLength: 20 }), arm, (drawn, kind) => {
       const tasks = kind === "task" ? drawn.slice(0, 1) : drawn;
       const event = kind === "task" ? { task: { task: tasks[0] } } : { task_batch: { tasks } };
@@ -146,7 +146,7 @@ test("a task frame decodes to the tasks that were sent, and completes as a whole
   );
 });
 
-test("an ack frame shows whether all acks are ok, and decodes to each of them", () => {
+test("an ack frame shows whether all acks are ok, and decodes to each of them", async () => {
   const ack = fc.record({
     seq: fc.integer({ min: 1, max: 2 ** 40 }),
     ok: fc.boolean(),
@@ -154,7 +154,7 @@ test("an ack frame shows whether all acks are ok, and decodes to each of them", 
     code: fc.constantFrom("", "no_leader"),
     duplicate: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(ack, { maxLength: 20 }), (acks) => {
       const creates = producerServer.serialize({ create_ack_batch: { acks } });
       const created = readProducerEvent(creates);

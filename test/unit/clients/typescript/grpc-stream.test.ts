@@ -27,7 +27,7 @@ async function connect(t: TestContext) {
   await once(server, "listening");
   const emitter = new EventEmitter();
   const texts = on(emitter, "text");
-  const next = async () => (await texts.next()).value[0];
+  const next = async () => (await texts.next()).value?.[0];
   const endpoint = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const stream = createGrpcOpener("/a.B/C", read)(endpoint, {
     event: (event) => emitter.emit("text", event.kind === "paused" && event.queues[0]),

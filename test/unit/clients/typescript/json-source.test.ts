@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compactJson, parseResponse } from "../../../../src/clients/typescript/http/json-source.ts";
 
 test("the JSON source of a payload and of a result is kept next to the value", () => {
@@ -26,8 +26,8 @@ test("lists and batches keep the source of each item", () => {
   );
 });
 
-test("the source of any payload equals what was sent", () => {
-  fc.assert(
+test("the source of any payload equals what was sent", async () => {
+  await fc.assert(
     fc.property(fc.json(), fc.json(), fc.json(), (first, payload, result) => {
       const text = `{"a":${first},"payload":${payload},"status":"x","result":${result},"finishedAt":""}`;
       const response = parseResponse(text) as Record<string, unknown>;

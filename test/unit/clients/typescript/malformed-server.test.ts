@@ -46,7 +46,7 @@ async function serve(t: TestContext) {
   );
   t.after(() => server.forceShutdown());
   async function accept(ack = helloAck()) {
-    const [call, events] = (await opened.next()).value;
+    const [call, events] = (await opened.next()).value ?? [];
     const next = async (kind: string): Promise<WorkerClientEvent> => {
       const [event] = (await events.next()).value;
       return event.kind === kind ? event : next(kind);
@@ -68,7 +68,7 @@ async function startWorker(t: TestContext, handler: TaskHandler = () => undefine
   const onError = (error: Error) => reports.emit("report", error.message);
   const worker = createClient(connect).createWorker({ handler, onError });
   worker.start().catch(() => undefined);
-  const nextError = async (): Promise<string> => (await errors.next()).value[0];
+  const nextError = async (): Promise<string> => (await errors.next()).value?.[0];
   return { accept, worker, nextError };
 }
 

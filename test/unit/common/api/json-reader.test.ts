@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type BodyShape,
   JsonReader,
@@ -166,8 +166,8 @@ test("a body with a byte order mark is rejected with a specific message", () => 
   assert.match(rejection("\ufeff{}").text, /begins with a byte order mark/u);
 });
 
-test("every JSON value is accepted as a payload", () => {
-  fc.assert(
+test("every JSON value is accepted as a payload", async () => {
+  await fc.assert(
     fc.property(fc.json({ maxDepth: 6 }), fc.nat(3), (json, indent) => {
       fc.pre(!json.includes("__proto__"));
       const text = JSON.stringify(JSON.parse(json), null, indent);
@@ -178,7 +178,7 @@ test("every JSON value is accepted as a payload", () => {
   );
 });
 
-test("isJson agrees with the built-in parser on corrupted input", () => {
+test("isJson agrees with the built-in parser on corrupted input", async () => {
   const damaged = fc
     .tuple(
       fc.json({ maxDepth: 4 }),
@@ -190,7 +190,7 @@ test("isJson agrees with the built-in parser on corrupted input", () => {
       const place = at % (json.length + 1);
       return json.slice(0, place) + char + json.slice(place + (insert ? 0 : 1));
     });
-  fc.assert(
+  await fc.assert(
     fc.property(damaged, (text) => {
       const bytes = Buffer.from(text);
       let expected = true;

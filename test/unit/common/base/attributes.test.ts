@@ -1,6 +1,6 @@
 import { equal } from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isJsonObjectText, mergeAttributes } from "../../../../src/common/base/task/attributes.ts";
 
 test("a merge keeps the text of values and the order of members", () => {
@@ -15,7 +15,7 @@ test("attributes without members are absent", () => {
   equal(mergeAttributes(undefined, "{ }"), undefined);
 });
 
-test("a merge gives the same members as one of the parsed objects", () => {
+test("a merge gives the same members as one of the parsed objects", async () => {
   // JSON.parse of Node.js 24 can confuse a lone backslash with other escaped names.
   const name = fc.constantFrom("", "a", '"', "end\\", "{:,", "é");
   const object = fc.dictionary(
@@ -27,7 +27,7 @@ test("a merge gives the same members as one of the parsed objects", () => {
     const text = mergeAttributes(JSON.stringify(a), JSON.stringify(b, null, 1));
     equal(members(JSON.parse(text ?? "{}")), members({ ...a, ...b }));
   });
-  fc.assert(property);
+  await fc.assert(property);
 });
 
 test("only an object counts as attributes", () => {

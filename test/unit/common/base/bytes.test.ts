@@ -1,16 +1,16 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteReader, ByteWriter, latin1Bytes } from "../../../../src/common/base/bytes.ts";
 import { ScratchBuffer } from "../../../../src/common/base/scratch-buffer.ts";
 
-test("strings round-trip regardless of what was read before", () => {
+test("strings round-trip regardless of what was read before", async () => {
   const text = fc.oneof(
     fc.string({ maxLength: 3 }),
     fc.string({ maxLength: 140, size: "max" }),
     fc.string({ unit: "grapheme" }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(text, { minLength: 50 }), (texts) => {
       const out = new ByteWriter(1);
       for (const one of texts) out.utf8(one);
@@ -28,8 +28,8 @@ test("the same bytes can be read alternately as Latin-1 and as UTF-8", () => {
   assert.deepEqual([input.latin1(), input.utf8()], ["Ã©", "é"]);
 });
 
-test("integers up to 2^53 keep their value", () => {
-  fc.assert(
+test("integers up to 2^53 keep their value", async () => {
+  await fc.assert(
     fc.property(fc.maxSafeNat(), (value) => {
       const out = new ByteWriter(1);
       out.varint(value);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { crc32c, useNativeCrc32c } from "../../../../src/common/base/crc32c.ts";
 import { loadNativeCrc32c } from "../../../../src/common/platform/native-crc32c.ts";
 
@@ -15,8 +15,8 @@ it("matches the vectors of RFC 3720, appendix B.4", () => {
   assert.equal(crc32c(Buffer.alloc(0)), 0);
 });
 
-it("agrees with the bitwise definition for any bytes and bounds", () => {
-  fc.assert(
+it("agrees with the bitwise definition for any bytes and bounds", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 70 }), fc.nat(70), fc.nat(70), (bytes, a, b) => {
       const from = Math.min(a, b, bytes.length);
       const to = Math.min(Math.max(a, b), bytes.length);
@@ -25,8 +25,8 @@ it("agrees with the bitwise definition for any bytes and bounds", () => {
   );
 });
 
-it("a checksum in several calls equals one over all bytes", () => {
-  fc.assert(
+it("a checksum in several calls equals one over all bytes", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 50 }), fc.nat(50), (bytes, cut) => {
       const at = Math.min(cut, bytes.length);
       assert.equal(crc32c(bytes, at, bytes.length, crc32c(bytes, 0, at)), crc32c(bytes));
@@ -37,7 +37,9 @@ it("a checksum in several calls equals one over all bytes", () => {
 it("the native implementation agrees with the tables for any bounds and seed", async (t) => {
   t.after(() => useNativeCrc32c(null));
   const bytes = Uint8Array.from({ length: 70_000 }, (_, i) => (i * i) >> 3);
-  const cases = fc.sample(fc.tuple(fc.nat(99), fc.nat(2000), fc.nat(2 ** 32 - 1)), { seed: 1 });
+  const cases = await fc.sample(fc.tuple(fc.nat(99), fc.nat(2000), fc.nat(2 ** 32 - 1)), {
+    seed: 1,
+  });
   cases.push([0, bytes.length, 0], [1, 65_537, 2 ** 32 - 1]);
   const checksums = () => cases.map(([at, size, seed]) => crc32c(bytes, at, at + size, seed));
   const ofTables = checksums();

@@ -179,7 +179,7 @@ function sharedTime() {
   /** Runs commands of 10 ms for 10 s, beside light requests. @returns their share of the time */
   const heavyShare = (tenant: string, lightEveryMs: number): number => {
     let [usedMs, lightMs] = [0, nowMs];
-    for (const endMs = nowMs + 10_000; nowMs < endMs; ) {
+    for (const endMs = nowMs + 10_000; nowMs < endMs;) {
       if (nowMs >= lightMs) {
         work("light", 0.1);
         lightMs = nowMs + lightEveryMs;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { finishSlices } from "../../../../src/common/base/fair-scheduler.ts";
 import { payloadDigest } from "../../../../src/common/base/json-hash.ts";
 import { iterations, timeLimit } from "../../../prerequisites.ts";
@@ -41,8 +41,8 @@ function escaped(text: string): string {
   return `"${units.map((unit) => `\\u${unit.toString(16).padStart(4, "0")}`).join("")}"`;
 }
 
-test("equal values have equal hashes, in any notation", () => {
-  fc.assert(
+test("equal values have equal hashes, in any notation", async () => {
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       const text = JSON.stringify(value);
 
@@ -53,7 +53,7 @@ test("equal values have equal hashes, in any notation", () => {
   );
 });
 
-test("different values have different hashes", () => {
+test("different values have different hashes", async () => {
   const seen = new Map<number, string>();
   const canonical = (value: unknown): string =>
     JSON.stringify(value, (_, one: unknown) =>
@@ -61,7 +61,7 @@ test("different values have different hashes", () => {
         ? Object.fromEntries(Object.entries(one).sort(([a], [b]) => (a < b ? -1 : 1)))
         : one,
     );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       const text = canonical(JSON.parse(JSON.stringify(value)));
       const key = hash(text);
@@ -115,7 +115,7 @@ test("200,000 small objects have distinct hashes", () => {
   assert.equal(seen.size, 200_000);
 });
 
-test("input that JSON.parse rejects is compared by its bytes", () => {
+test("input that JSON.parse rejects is compared by its bytes", async () => {
   const damaged = fc
     .tuple(
       fc.json({ maxDepth: 4 }),
@@ -127,7 +127,7 @@ test("input that JSON.parse rejects is compared by its bytes", () => {
       const place = at % (json.length + 1);
       return json.slice(0, place) + char + json.slice(place + (insert ? 0 : 1));
     });
-  fc.assert(
+  await fc.assert(
     fc.property(damaged, (text) => {
       let isJson = true;
       try {

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { formatTime, parseTime } from "../../../../src/common/base/rfc3339.ts";
 
 const endOf9999 = Date.UTC(9999, 11, 31, 23, 59, 59, 999);
 
-test("every time is written as Date writes it, and parsed back", () => {
-  fc.assert(
+test("every time is written as Date writes it, and parsed back", async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 0, max: endOf9999 }), (ms) => {
       const text = formatTime(ms);
       assert.equal(text, new Date(ms).toISOString());

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { describe, test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createTaskBody } from "../../../../src/common/api/schemas/tasks.ts";
 import { DecodeError } from "../../../../src/common/base/bytes.ts";
 import {
@@ -49,8 +49,8 @@ describe("each row", () => {
 });
 
 describe("task metadata", () => {
-  test("decodes all fields, and absent metadata means no fields", () => {
-    fc.assert(
+  test("decodes all fields, and absent metadata means no fields", async () => {
+    await fc.assert(
       fc.property(anyFields, (fields) => {
         const block = encodeMetadata(fields);
         assert.deepEqual(block ? decodeMetadata(block) : {}, fields);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type BackoffPolicy,
   backoffPolicies,
@@ -16,9 +16,9 @@ const attempts = fc.integer({ min: 1, max: 1000 });
 const offset = fc.nat({ max: 255 });
 const runKey = fc.uint8Array({ minLength: 14, maxLength: 14 });
 
-it("is an integer from 0 to the limit for every policy, and always the same for a task", () => {
+it("is an integer from 0 to the limit for every policy, and always the same for a task", async () => {
   const ms = fc.oneof(fc.nat({ max: 10_000 }), fc.nat({ max: 2 ** 47 }));
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.constantFrom(...backoffPolicies),
       ms,
@@ -39,8 +39,8 @@ it("is an integer from 0 to the limit for every policy, and always the same for 
   );
 });
 
-it("stays within the range that the jitter allows", () => {
-  fc.assert(
+it("stays within the range that the jitter allows", async () => {
+  await fc.assert(
     fc.property(offset, attempts, (at, n) => {
       const whole = Math.min(5_000 * 2 ** (n - 1), 900_000);
       assert.equal(

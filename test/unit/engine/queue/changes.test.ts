@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Changes } from "../../../../src/engine/queue/state/changes.ts";
 import { readyPrefix, u64String } from "../../../../src/engine/queue/state/keys.ts";
 
@@ -12,8 +12,8 @@ const key = fc.oneof(
 );
 const step = fc.record({ kind: fc.constantFrom("set", "set", "delete"), key, value: fc.nat() });
 
-test("behaves like a map, and ranges return the rows between their bounds", () => {
-  fc.assert(
+test("behaves like a map, and ranges return the rows between their bounds", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), key, key, (all, gte, lt) => {
       const changes = new Changes<number>();
       const model = new Map<string, number>();

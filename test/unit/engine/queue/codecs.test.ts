@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter, DecodeError } from "../../../../src/common/base/bytes.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { backoffPolicies } from "../../../../src/common/base/task/backoff-policies.ts";
@@ -145,8 +145,8 @@ function readAll(entry: Buffer): Command[] {
 }
 
 describe("entries", () => {
-  it("decode to every command, in order, and the leader's time", () => {
-    fc.assert(
+  it("decode to every command, in order, and the leader's time", async () => {
+    await fc.assert(
       fc.property(ms, fc.array(command, { maxLength: 8 }), (timeMs, commands) => {
         const writer = new EntryWriter(moduleRegistry, timeMs, 16);
         for (const one of commands) writer.add(one);
@@ -201,8 +201,8 @@ const record: fc.Arbitrary<{ task: RecordHeader; payload: Buffer }> = plain({
 });
 
 describe("task records", () => {
-  it("decodes every record of a block", () => {
-    fc.assert(
+  it("decodes every record of a block", async () => {
+    await fc.assert(
       fc.property(fc.array(record, { minLength: 1, maxLength: 6 }), (records) => {
         const out = new ByteWriter(16);
         for (const { task, payload } of records) {
@@ -291,8 +291,8 @@ describe("block rows", () => {
     assert.throws(() => decodeBlock(one.key, more, () => queue), later);
   });
 
-  it("decodes every column, worker and id, and counts the remaining tasks", () => {
-    fc.assert(
+  it("decodes every column, worker and id, and counts the remaining tasks", async () => {
+    await fc.assert(
       fc.property(block, ({ columns, states, holders, workers, ...rest }) => {
         const count = states.length;
         columns[0] = states;

@@ -65,7 +65,7 @@ it("one expire step touches at most its limit, however deep the backlog is", asy
   engine.checkpoint();
   await engine.crash(false);
   let woken = 0;
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const ops: Op[] = [{ kind: "expire", limit: constants.sliceTasks }];
     const [outcome] = await engine.run(start + 5000, ops);
     assert.ok(outcome?.kind === "expired");

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { findElection } from "../../../../src/server/features/elections/state.ts";
 import { iterations } from "../../../prerequisites.ts";
 import { Engine } from "./engine.ts";
@@ -87,7 +87,7 @@ async function runScenario(steps: readonly Step[]): Promise<void> {
       for (const [i, { election, candidate, leaseMs }] of op.bids.entries()) {
         if (outcome.outcomes[i]?.holder !== candidate || outcome.outcomes[i]?.isDeposed) continue;
         const before = relied.get(election);
-        const isFree = !before || before.by === candidate || before.untilMs <= now;
+        const isFree: boolean = !before || before.by === candidate || before.untilMs <= now;
         assert.ok(isFree, `${candidate} is elected while ${before?.by} holds ${election}`);
         const untilMs = Math.max(now + leaseMs, before?.by === candidate ? before.untilMs : 0);
         relied.set(election, { by: candidate, untilMs });
@@ -111,9 +111,9 @@ async function runScenario(steps: readonly Step[]): Promise<void> {
 
 test("elections agree with the model", async () => {
   const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(400));
-  const any = fc.asyncProperty(
+  const any = fc.property(
     fc.array(step, { minLength: 1, maxLength: 40, size: "max" }),
     runScenario,
   );
-  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  await fc.assert(any, { numRuns });
 });

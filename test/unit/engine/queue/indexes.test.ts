@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { hasBacklog } from "../../../../src/engine/queue/commands/claim.ts";
 import { DueIndex } from "../../../../src/engine/queue/state/due-index.ts";
 import { prefixes, readU64, u48String } from "../../../../src/engine/queue/state/keys.ts";
@@ -32,7 +32,7 @@ function readRange(store: ReadonlyMap<string, Uint8Array>, range: { gte: Buffer;
 /** Returns the front of the list, loading rows beyond the window one by one. */
 function front(list: ReadyList, overlay: Overlay, store: Map<string, Uint8Array>, rows: number) {
   const seqs: number[] = [];
-  for (let i = 0; ; ) {
+  for (let i = 0; ;) {
     const segment = list.at(i);
     if (segment) {
       if (!segment.gone) seqs.push(segment.seq);
@@ -54,9 +54,9 @@ const listStep = fc.record({
 });
 
 describe("ready list", () => {
-  it("returns all rows in order, wherever they are stored and however few are read at once", () => {
+  it("returns all rows in order, wherever they are stored and however few are read at once", async () => {
     const rows = fc.integer({ min: 1, max: 4 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(listStep, { maxLength: 60, size: "max" }), rows, (all, readRows) => {
         const store = new Map<string, Uint8Array>();
         const overlay = new Overlay();
@@ -183,9 +183,9 @@ const dueStep = fc.record({
 });
 
 describe("due index", () => {
-  it("returns rows by time and block, wherever they are stored", () => {
+  it("returns rows by time and block, wherever they are stored", async () => {
     const rows = fc.integer({ min: 1, max: 4 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(dueStep, { maxLength: 60, size: "max" }), rows, (all, readRows) => {
         const store = new Map<string, Uint8Array>();
         const overlay = new Overlay();
@@ -193,7 +193,7 @@ describe("due index", () => {
         const wanted = new Set<string>();
         const look = () => {
           const found: string[] = [];
-          for (let i = 0; ; ) {
+          for (let i = 0; ;) {
             const node = index.at(i);
             if (node) {
               found.push(u48String(node.due) + node.blockKey);
@@ -303,8 +303,8 @@ const overlayStep = fc.record({
 });
 
 describe("overlay", () => {
-  it("together with the store shows every change, before, during and after a checkpoint", () => {
-    fc.assert(
+  it("together with the store shows every change, before, during and after a checkpoint", async () => {
+    await fc.assert(
       fc.property(fc.array(overlayStep, { maxLength: 60, size: "max" }), (all) => {
         const overlay = new Overlay();
         const store = new Map<string, string>();

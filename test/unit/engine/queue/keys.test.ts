@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   endOfPrefix,
   keyBytes,
@@ -21,9 +21,9 @@ const widths = [
 ] as const;
 
 for (const [name, max, write, read, size] of widths) {
-  it(`${name} round-trips, has a fixed length, and sorts numerically as a string and as bytes`, () => {
+  it(`${name} round-trips, has a fixed length, and sorts numerically as a string and as bytes`, async () => {
     const number = fc.oneof(fc.nat({ max: 300 }), fc.nat({ max }), fc.constant(max));
-    fc.assert(
+    await fc.assert(
       fc.property(number, number, (a, b) => {
         assert.equal(write(a).length, size);
         assert.equal(read(`x${write(a)}`, 1), a);
@@ -46,10 +46,10 @@ it("ready rows of a queue sort by priority, highest first", () => {
   assert.ok(readyPrefix(5, 0) < readyPrefix(6, 9));
 });
 
-it("the end of a prefix is after all of its keys and before every other key", () => {
+it("the end of a prefix is after all of its keys and before every other key", async () => {
   const latin1 = fc.uint8Array({ minLength: 1, maxLength: 4 });
   const text = (bytes: Uint8Array) => Buffer.from(bytes).toString("latin1");
-  fc.assert(
+  await fc.assert(
     fc.property(latin1, latin1, (a, b) => {
       const prefix = `R${text(a)}`;
       const other = `R${text(b)}`;

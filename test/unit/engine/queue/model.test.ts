@@ -6,7 +6,7 @@
 
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { constants } from "../../../../src/common/base/constants/index.ts";
 import { storedRecords } from "../../../../src/engine/queue/commands/update.ts";
 import { maxAttemptsAt } from "../../../../src/engine/queue/rules.ts";
@@ -65,7 +65,7 @@ class Pair {
   }
 
   async runScenario(all: readonly Step[]): Promise<void> {
-    for (let i = 0; i < all.length; ) {
+    for (let i = 0; i < all.length;) {
       // The operations of one entry are planned together: they see the model as it was before the
       // entry.
       const first = all[i] as Step;
@@ -189,9 +189,9 @@ class Pair {
 
 function property(name: string, options: EngineOptions, runs: number): void {
   it(name, async () => {
-    const any = fc.asyncProperty(steps(50), (all) => new Pair(options).runScenario(all));
+    const any = fc.property(steps(50), (all) => new Pair(options).runScenario(all));
     const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(runs));
-    await fc.assert(any, { numRuns, includeErrorInReport: true });
+    await fc.assert(any, { numRuns });
   });
 }
 
@@ -201,17 +201,13 @@ property("agrees with the model when all stays in memory", plenty, 500);
 
 it("agrees with the model when most tasks are keyed and share open blocks", async () => {
   let joins = 0;
-  const any = fc.asyncProperty(
-    steps(60),
-    fc.constantFrom(tiny, some, plenty),
-    async (all, options) => {
-      const pair = new Pair(options);
-      await pair.runScenario(all.map(withOpenBlocks));
-      joins += pair.joins.size;
-    },
-  );
+  const any = fc.property(steps(60), fc.constantFrom(tiny, some, plenty), async (all, options) => {
+    const pair = new Pair(options);
+    await pair.runScenario(all.map(withOpenBlocks));
+    joins += pair.joins.size;
+  });
   const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(700));
-  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  await fc.assert(any, { numRuns });
   assert.ok(joins > numRuns / 2, `${joins} tasks joined a block`);
 });
 
@@ -231,7 +227,7 @@ function withoutKeyRules(op: Op): Op {
 it("agrees with the model when keys are parked on disk", async (t) => {
   const { residentKeys } = constants;
   t.after(() => void Object.assign(constants, { residentKeys }));
-  const any = fc.asyncProperty(
+  const any = fc.property(
     steps(50),
     fc.nat(2),
     fc.constantFrom(tiny, plenty),
@@ -241,14 +237,14 @@ it("agrees with the model when keys are parked on disk", async (t) => {
     },
   );
   const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(500));
-  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  await fc.assert(any, { numRuns });
 });
 
 it("agrees with the model when workers prefetch tasks and return them", async (t) => {
   const { residentKeys } = constants;
   t.after(() => void Object.assign(constants, { residentKeys }));
   let returns = 0;
-  const any = fc.asyncProperty(
+  const any = fc.property(
     steps(60),
     fc.constantFrom(tiny, some, plenty),
     fc.constantFrom(residentKeys, residentKeys, 0, 1),
@@ -263,7 +259,7 @@ it("agrees with the model when workers prefetch tasks and return them", async (t
     },
   );
   const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(700));
-  await fc.assert(any, { numRuns, includeErrorInReport: true });
+  await fc.assert(any, { numRuns });
   assert.ok(returns > numRuns / 2, `${returns} tasks regained their places`);
 });
 

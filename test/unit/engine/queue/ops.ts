@@ -80,10 +80,7 @@ import type {
 
 /** Commands that are already plain data. */
 export type ScheduleOp =
-  | SetScheduleCommand
-  | ChangeScheduleCommand
-  | RequestRunsCommand
-  | MoveSchedulesCommand;
+  SetScheduleCommand | ChangeScheduleCommand | RequestRunsCommand | MoveSchedulesCommand;
 export type ScheduleOutcome = ScheduleResult;
 
 export interface TaskSpec {
@@ -142,13 +139,7 @@ export interface TaskName {
 }
 
 export type SettleOp =
-  | "complete"
-  | "fail"
-  | "nack"
-  | "postpone"
-  | "abandon"
-  | "release"
-  | "heartbeat";
+  "complete" | "fail" | "nack" | "postpone" | "abandon" | "release" | "heartbeat";
 
 export interface SettleItem extends TaskName {
   readonly op: SettleOp;

@@ -540,7 +540,7 @@ describe("the tasks from before a queue was ordered", () => {
   test("are all found by a purge if the whole job runs between two of its pages", async () => {
     const ledger = await withBacklog();
     const found: string[] = [];
-    for (let after: string | null = ""; after !== null; ) {
+    for (let after: string | null = ""; after !== null;) {
       const scan = await ledger.scanForRemoval(after);
       for (const { blockKey: key, offset } of scan.refs) {
         found.push(key);
@@ -561,7 +561,7 @@ describe("the tasks from before a queue was ordered", () => {
       const ledger = await withBacklog();
       await ledger.beginAdoption(commands);
       const found: string[] = [];
-      for (let after: string | null = ""; after !== null; ) {
+      for (let after: string | null = ""; after !== null;) {
         const scan = await ledger.scanForRemoval(after);
         for (const { blockKey: key, offset } of scan.refs) {
           found.push(key);

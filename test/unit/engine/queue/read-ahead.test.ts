@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { it } from "node:test";
 import { setImmediate as nextIteration } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { EntryWriter } from "../../../../src/engine/queue/command-codec.ts";
 import { BacklogReader } from "../../../../src/engine/shard/backlog-reader.ts";
@@ -24,8 +24,8 @@ const entries = 250;
 const startMs = 1_700_000_000_000;
 
 /** Random entries of 1 to 4 commands; the model turns random numbers into valid commands. */
-function recordLog(seed: number): Buffer[] {
-  const random = fc.sample(steps(entries), { seed, numRuns: 60 }).flat();
+async function recordLog(seed: number): Promise<Buffer[]> {
+  const random = (await fc.sample(steps(entries), { seed, numRuns: 60 })).flat();
   const model = new Model();
   const tokens = new Map<string, number>();
   const log: Buffer[] = [];
@@ -169,7 +169,7 @@ async function replay(log: readonly Buffer[], { options, between }: Replica) {
 
 for (const seed of isNightly ? [1, 2, 3] : [1]) {
   it(`gives the same state after every entry, whatever the read-ahead (log ${seed})`, async () => {
-    const log = recordLog(seed);
+    const log = await recordLog(seed);
     const [first, ...others] = replicas;
     const { trail: wanted } = await replay(log, first as Replica);
     assert.ok(new Set(wanted.map(({ hash }) => hash)).size > entries / 2, "the log has effects");

@@ -3,7 +3,7 @@
  * current tasks. So most operations find a task, and a shrunk sequence stays meaningful.
  */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { LimitSettings } from "../../../../src/common/base/limit-rules.ts";
 import { backoffPolicies } from "../../../../src/common/base/task/backoff-policies.ts";
 import { encodeProgressReport } from "../../../../src/common/base/task/progress.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DecodeError } from "../../../../src/common/base/bytes.ts";
 import { settleOps } from "../../../../src/engine/queue/command.ts";
 import {
@@ -45,8 +45,8 @@ function textOf(reader: SettleGroupReader, from: number, to: number): string | n
   return from < 0 ? null : reader.bytes.toString("utf8", from, to);
 }
 
-it("decodes every item, and groups consecutive items with the same operation, block and token", () => {
-  fc.assert(
+it("decodes every item, and groups consecutive items with the same operation, block and token", async () => {
+  await fc.assert(
     fc.property(fc.array(item, { maxLength: 30 }), (items) => {
       const reader = new SettleGroupReader(groupsOf(items));
       let at = 0;

@@ -219,7 +219,7 @@ class Scenario extends RandomScenario {
     const leases = this.inSection("leased").filter(isDue).reverse();
     // Only delays keep their order when several commands share a due time.
     const limit = leases.length > 0 ? 1_000 : this.pick([2, 1_000]);
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const outcome = await this.both({ kind: "expire", limit });
       more = outcome.kind === "expired" && outcome.more;
     }

@@ -1,15 +1,17 @@
 /** The sliding window of a rate limit. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteReader, ByteWriter } from "../../../../src/common/base/bytes.ts";
 import { SlidingWindow } from "../../../../src/server/features/limits/sliding-window.ts";
 
 const rate = { permits: 10, windowMs: 1000, graceMs: 0 };
 
-test("no period has more uses than there are permits", () => {
-  const steps = fc.array(fc.tuple(fc.nat({ max: 400 }), fc.nat({ max: 6 })), { maxLength: 80 });
-  fc.assert(
+test("no period has more uses than there are permits", async () => {
+  const steps = fc.array(fc.tuple(fc.nat({ max: 400 }), fc.nat({ max: 6 })), {
+    maxLength: 80,
+  });
+  await fc.assert(
     fc.property(steps, (all) => {
       const window = new SlidingWindow();
       const uses: [number, number][] = [];
@@ -69,9 +71,12 @@ test("the window survives encoding and decoding", () => {
 /** 100 per second, with a burst of 10. */
 const smooth = { permits: 10, windowMs: 100, graceMs: 100 };
 
-test("a small burst still reaches the rate when permits are used late, and exceeds it by at most one burst", () => {
-  const steps = fc.array(fc.nat({ max: 60 }), { minLength: 30, maxLength: 300 });
-  fc.assert(
+test("a small burst still reaches the rate when permits are used late, and exceeds it by at most one burst", async () => {
+  const steps = fc.array(fc.nat({ max: 60 }), {
+    minLength: 30,
+    maxLength: 300,
+  });
+  await fc.assert(
     fc.property(steps, (all) => {
       const window = new SlidingWindow();
       const uses: [number, number][] = [];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type Fnv64, fnvBytes, fnvModWith, fnvStart } from "../../../../src/common/base/fnv1a64.ts";
 import {
   blockKeyLength,
@@ -35,13 +35,13 @@ function fnvBigInt(bytes: Uint8Array): bigint {
 
 const sixteen = fc.uint8Array({ minLength: 16, maxLength: 16 });
 
-it("hashes like FNV-1a: known vectors, and a calculation with big integers", () => {
+it("hashes like FNV-1a: known vectors, and a calculation with big integers", async () => {
   assert.equal(fnvText(new Uint8Array(16)), "88201fb960ff6465");
   assert.equal(fnvText(new Uint8Array(16).fill(255)), "d6607508f5a1e855");
   const id = new Uint8Array(16);
   assert.ok(parseTaskId("01890a5d-ac96-774b-bcce-b302099a8057", id));
   assert.equal(fnvText(id), "3fc1159c6b8a02f3");
-  fc.assert(
+  await fc.assert(
     fc.property(sixteen, fc.integer({ min: 1, max: 2 ** 20 }), (bytes, n) => {
       const wanted = fnvBigInt(bytes);
       assert.equal(fnvText(bytes), wanted.toString(16).padStart(16, "0"));
@@ -54,14 +54,14 @@ it("hashes like FNV-1a: known vectors, and a calculation with big integers", () 
   );
 });
 
-it("parses formatted ids in either case, and only UUIDs of version 7 or 8", () => {
+it("parses formatted ids in either case, and only UUIDs of version 7 or 8", async () => {
   const id = sixteen.map((bytes) => {
     bytes[6] = ((bytes[0] as number) % 2 === 0 ? 0x70 : 0x80) | ((bytes[6] as number) & 15);
     bytes[8] = 0x80 | ((bytes[8] as number) & 63);
     return bytes;
   });
   const out = new Uint8Array(20);
-  fc.assert(
+  await fc.assert(
     fc.property(id, (bytes) => {
       const text = formatTaskId(bytes);
       assert.match(
@@ -90,11 +90,11 @@ it("parses formatted ids in either case, and only UUIDs of version 7 or 8", () =
   for (const text of bad) assert.equal(parseTaskId(text, out), false, text);
 });
 
-it("accepts only the text form of an id, in either case", () => {
+it("accepts only the text form of an id, in either case", async () => {
   const chars = fc.constantFrom(..."0123456789abcdefABCDEFgG-: é".split(""));
   const out = new Uint8Array(16);
   const base = "01890a5d-ac96-774b-bcce-b302099a8057";
-  fc.assert(
+  await fc.assert(
     fc.property(fc.nat({ max: 35 }), chars, (at, char) => {
       const text = base.slice(0, at) + char + base.slice(at + 1);
       if (parseTaskId(text, out)) assert.equal(formatTaskId(out), text.toLowerCase());
@@ -142,7 +142,7 @@ it("an id has one canonical form: another last byte for the same shard is reject
   assert.equal(canonical, 1);
 });
 
-it("ids of several blocks in any order get the shards of their hash", () => {
+it("ids of several blocks in any order get the shards of their hash", async () => {
   const blocks = fc.array(fc.uint8Array({ minLength: 14, maxLength: 14 }), {
     minLength: 1,
     maxLength: 3,
@@ -154,7 +154,7 @@ it("ids of several blocks in any order get the shards of their hash", () => {
     other[at] = (other[at] as number) ^ 1;
     return [first as Uint8Array, other];
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(blocks, near), steps, fc.integer({ min: 2, max: 256 }), (keys, all, n) => {
       const id = new Uint8Array(16);
       for (const [which, offset] of all) {
@@ -169,8 +169,8 @@ it("ids of several blocks in any order get the shards of their hash", () => {
   );
 });
 
-it("block keys of one source never repeat and sort by time, whatever the clock does", () => {
-  fc.assert(
+it("block keys of one source never repeat and sort by time, whatever the clock does", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.nat({ max: 5 }), { maxLength: 50 }), (steps) => {
       const source = createBlockKeySource(createSeededRandom(2));
       let wall = 1_700_000_000_000;

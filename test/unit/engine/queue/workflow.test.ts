@@ -222,7 +222,7 @@ class Scenario {
   }
 
   private async expire(): Promise<void> {
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const outcome = await this.run({ kind: "expire", limit: 1_000 });
       more = outcome.kind === "expired" && outcome.more;
     }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { LogIndex, StoreId, Term } from "../../../../src/common/base/brand.ts";
 import { ByteWriter, DecodeError } from "../../../../src/common/base/bytes.ts";
 import { constants } from "../../../../src/common/base/constants/index.ts";
@@ -131,14 +131,14 @@ const message: fc.Arbitrary<NetworkMessage> = fc.oneof(
   ),
 );
 
-test("every message is decoded as it was encoded", () => {
-  fc.assert(
+test("every message is decoded as it was encoded", async () => {
+  await fc.assert(
     fc.property(message, (each) => assert.deepEqual(decodeMessage(encodeMessage(each)), each)),
   );
 });
 
-test("a message that is truncated or one byte too long is a DecodeError", () => {
-  fc.assert(
+test("a message that is truncated or one byte too long is a DecodeError", async () => {
+  await fc.assert(
     fc.property(message, fc.nat(), (each, at) => {
       const bytes = encodeMessage(each);
       const cut = bytes.subarray(0, at % bytes.length);
@@ -148,13 +148,13 @@ test("a message that is truncated or one byte too long is a DecodeError", () => 
   );
 });
 
-test("random and mutated bytes lead to a message or a DecodeError", () => {
+test("random and mutated bytes lead to a message or a DecodeError", async () => {
   const mutated = fc.tuple(message, fc.nat(), fc.nat({ max: 255 })).map(([each, at, value]) => {
     const bytes = Buffer.from(encodeMessage(each));
     bytes[at % bytes.length] = value;
     return bytes;
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(data, mutated), (bytes) => {
       try {
         const decoded = decodeMessage(bytes);
@@ -224,7 +224,7 @@ test("a huge count of entries is rejected before memory is allocated", () => {
   assert.throws(() => decodeMessage(bytes), DecodeError);
 });
 
-test("membership changes are decoded as they were encoded; leaving a joint one needs no byte", () => {
+test("membership changes are decoded as they were encoded; leaving a joint one needs no byte", async () => {
   const change = record({
     type: fc.constantFrom(
       "addVoter" as const,
@@ -247,7 +247,7 @@ test("membership changes are decoded as they were encoded; leaving a joint one n
       context: data,
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(any, (each) => assert.deepEqual(decodeConfChange(encodeConfChange(each)), each)),
   );
   const leave: ConfChange = {

@@ -1,7 +1,7 @@
 /** Checks the parts of the core against naive models. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { LogIndex, StoreId, Term } from "../../../../src/common/base/brand.ts";
 import {
   emptyMembership,
@@ -16,9 +16,9 @@ import { entriesOf } from "./lab.ts";
 
 const window = { maxInflightMsgs: 3, maxInflightBytes: 100 };
 
-test("the commit index is the highest index that a majority has", () => {
+test("the commit index is the highest index that a majority has", async () => {
   const acks = fc.array(fc.nat({ max: 20 }), { minLength: 1, maxLength: 9 });
-  fc.assert(
+  await fc.assert(
     fc.property(acks, (values) => {
       const ids = values.map((_, i) => (i + 1) as StoreId);
       const result = committedIndex(ids, (id) => values[id - 1]);
@@ -29,9 +29,12 @@ test("the commit index is the highest index that a majority has", () => {
   );
 });
 
-test("a joint vote is won only in both halves, and lost in either", () => {
-  const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 2, maxLength: 8 });
-  fc.assert(
+test("a joint vote is won only in both halves, and lost in either", async () => {
+  const votes = fc.array(fc.constantFrom(true, false, undefined), {
+    minLength: 2,
+    maxLength: 8,
+  });
+  await fc.assert(
     fc.property(votes, fc.nat(), (values, cut) => {
       const ids = values.map((_, i) => (i + 1) as StoreId);
       const at = 1 + (cut % (ids.length - 1));
@@ -64,11 +67,11 @@ test("the window of appends frees acknowledged ones, and is full by count or by 
   assert.equal(inflights.isFull(), true);
 });
 
-test("the window behaves like a list under any sequence of sends and responses", () => {
+test("the window behaves like a list under any sequence of sends and responses", async () => {
   const moves = fc.array(fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 40 })), {
     maxLength: 80,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(moves, (sequence) => {
       const inflights = new Inflights(20, Number.POSITIVE_INFINITY);
       let model: number[] = [];

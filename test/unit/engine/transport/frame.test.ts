@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { InvariantError } from "../../../../src/common/base/assert.ts";
 import { constants, MiB } from "../../../../src/common/base/constants/index.ts";
 import { crc32c } from "../../../../src/common/base/crc32c.ts";
@@ -37,7 +37,7 @@ function headerOf(group: number, length: number, type = 1): Buffer {
   return head;
 }
 
-test("frames are decoded as they were encoded, however the bytes are cut", () => {
+test("frames are decoded as they were encoded, however the bytes are cut", async () => {
   const part = fc.oneof(
     fc.uint8Array({ maxLength: 40 }),
     fc.integer({ min: 4000, max: 200_000 }).map((size) => new Uint8Array(size).fill(size % 251)),
@@ -47,8 +47,11 @@ test("frames are decoded as they were encoded, however the bytes are cut", () =>
     type: fc.integer({ min: 0, max: 255 }),
     parts: fc.array(part, { maxLength: 4 }),
   });
-  const cuts = fc.array(fc.integer({ min: 1, max: 70_000 }), { minLength: 1, maxLength: 20 });
-  fc.assert(
+  const cuts = fc.array(fc.integer({ min: 1, max: 70_000 }), {
+    minLength: 1,
+    maxLength: 20,
+  });
+  await fc.assert(
     fc.property(fc.array(frame, { maxLength: 12 }), cuts, (sent, sizes) => {
       const batch = new FrameBatch();
       for (const { group, type, parts } of sent) batch.add(group, type, parts);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { localLevels } from "../../../../src/common/base/feature-level.ts";
 import {
   createAcceptHandshake,
@@ -143,7 +143,7 @@ test("a message of one handshake is invalid in another one, and when sent back t
   assert.ok(step.kind === "reject" && step.reason === "secret");
 });
 
-test("a handshake with any changed bit fails for at least one side", () => {
+test("a handshake with any changed bit fails for at least one side", async () => {
   const bytes = runHandshake(dial(), accept()).messages.map(({ body }) => body.length);
   const places = fc.integer({ min: 0, max: 3 }).chain((place) =>
     fc.record({
@@ -152,7 +152,7 @@ test("a handshake with any changed bit fails for at least one side", () => {
       bit: fc.integer({ min: 0, max: 7 }),
     }),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(places, ({ place, at, bit }) => {
       const { dialer, acceptor } = runHandshake(dial(), accept(), (message, index) => {
         if (index !== place) return message;
@@ -170,12 +170,12 @@ test("a handshake with any changed bit fails for at least one side", () => {
   );
 });
 
-test("arbitrary bytes as a message are rejected, without another effect", () => {
+test("arbitrary bytes as a message are rejected, without another effect", async () => {
   const message = fc.record({
     type: fc.integer({ min: 235, max: 255 }),
     body: fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes)),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(message, { maxLength: 4 }), fc.boolean(), (messages, isOutbound) => {
       const handshake = isOutbound ? dial() : accept();
       for (const { type, body } of messages) {

@@ -49,7 +49,7 @@ export class RawNode {
     this.socket.on("connect", () => {
       this.isConnected = true;
     });
-    this.socket.on("data", (chunk) => decoder.push(chunk));
+    this.socket.on("data", (chunk: Buffer) => decoder.push(chunk));
     // `isClosed` shows the result
     this.socket.on("error", () => undefined);
     this.socket.on("close", () => {

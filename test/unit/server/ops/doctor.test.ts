@@ -3,11 +3,9 @@ import { test } from "node:test";
 import { checkConfig, checkMemory, checkNode } from "../../../../src/server/ops/doctor/checks.ts";
 import { checkSyncLatency, checkThroughput } from "../../../../src/server/ops/doctor/disk.ts";
 
-test("a Node below 20.19 fails, a release line without security fixes gets a warning", () => {
-  const levels = ["18.20.0", "20.18.3", "20.19.0", "22.1.0", "24.0.0"].map(
-    (version) => checkNode(version).level,
-  );
-  assert.deepEqual(levels, ["fail", "fail", "warn", "ok", "ok"]);
+test("a Node below 26 fails", () => {
+  const levels = ["24.24.0", "25.9.0", "26.0.0", "28.1.0"].map((one) => checkNode(one).level);
+  assert.deepEqual(levels, ["fail", "fail", "ok", "ok"]);
 });
 
 test("an invalid configuration fails and its problems are listed", () => {

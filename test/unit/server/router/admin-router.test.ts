@@ -42,7 +42,7 @@ function texts(ids: readonly Buffer[]): string[] {
 /** Creates `count` failed tasks in a queue. */
 async function makeFailed(queue: string, count: number): Promise<void> {
   await node.create("t", Array(count).fill({ queue, maxAttempts: 1 }));
-  for (let left = count; left > 0; ) {
+  for (let left = count; left > 0;) {
     for (const grant of await node.claim("t", queue, 1000)) {
       left -= grant.count;
       await node.settle("t", (batch) => {
@@ -403,7 +403,7 @@ describe("cleanup", () => {
     node = await openShards(2);
     const end = async (tenant: string, count: number) => {
       await node.create(tenant, Array(count).fill({}));
-      for (let left = count; left > 0; ) {
+      for (let left = count; left > 0;) {
         for (const grant of await node.claim(tenant, "q", count)) {
           left -= grant.count;
           await node.settle(tenant, (batch) => {

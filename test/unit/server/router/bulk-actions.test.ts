@@ -27,7 +27,7 @@ after(() => node.close());
 
 async function change(action: BulkAction, filter: Partial<BulkFilter>): Promise<number[]> {
   const steps: number[] = [];
-  for (let after: Buffer | null = null; ; ) {
+  for (let after: Buffer | null = null; ;) {
     const what = { action, filter: { ...all, ...filter }, ids: null, after, limit: 7 };
     const { changed, next } = await many.change("t", what);
     steps.push(changed);

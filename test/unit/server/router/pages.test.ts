@@ -21,7 +21,7 @@ test("pages that end early because of their size neither skip nor repeat an item
       bytes: Math.floor(random.unit() ** 3 * 1.5 * constants.listBytes),
     }));
     const listed: typeof items = [];
-    for (let after: string | null = ""; after !== null; ) {
+    for (let after: string | null = ""; after !== null;) {
       const page: PageBounds = { after, limit: 1 + (seed % 10) };
       const parts = [0, 1, 2].map((shard) => {
         const own = items.filter((item) => item.shard === shard && item.name > page.after);

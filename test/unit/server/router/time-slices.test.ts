@@ -105,7 +105,7 @@ test("a page of limits ends at its size, and the next one continues there", asyn
   Object.assign(constants, { listBytes: 1_000 });
   t.after(() => Object.assign(constants, { listBytes }));
   const pages: string[][] = [];
-  for (let after: string | null = ""; after !== null; ) {
+  for (let after: string | null = ""; after !== null;) {
     const page: Awaited<ReturnType<typeof limits.list>> = await limits.list(tenant, {
       after,
       limit: 100,

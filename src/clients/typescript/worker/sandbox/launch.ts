@@ -134,7 +134,7 @@ function launchThread({ script, env, memoryMb }: Program, events: IsolateEvents)
   const thread = new Worker(url, { env, resourceLimits });
   let failure: NodeJS.ErrnoException | undefined;
   thread.on("message", (wrapped) => unwrap(wrapped, events));
-  thread.on("error", (error) => {
+  thread.on("error", (error: NodeJS.ErrnoException) => {
     failure = error;
   });
   thread.on("exit", (code) => {

@@ -42,13 +42,13 @@ export class ResponseTranslator {
   /** Like `translate`, but passes the result to `emit` in parts, and yields after each. */
   *translateInSlices(names: Spellings, emit: (part: string) => void): Slices<void> {
     let pauseAt = translationSliceChars;
-    for (this.at++; this.hasNext(); ) {
+    for (this.at++; this.hasNext();) {
       const row = this.name(names);
       if (!row?.fields || this.text.charCodeAt(this.at) !== openBracket) {
         this.value(row);
         continue;
       }
-      for (this.at++; this.hasNext(); ) {
+      for (this.at++; this.hasNext();) {
         this.object(row.fields);
         if (this.at < pauseAt) continue;
         emit(this.take());
@@ -85,7 +85,7 @@ export class ResponseTranslator {
       this.at = this.endOfValue();
       return;
     }
-    for (this.at++; this.hasNext(); ) {
+    for (this.at++; this.hasNext();) {
       const row = this.name(names);
       this.value(row);
       if (!row?.marksError) continue;
@@ -119,7 +119,7 @@ export class ResponseTranslator {
       const value = row?.values?.[text.slice(from + 1, this.at - 1)];
       if (value !== undefined) this.replace(from, this.at, `"${value}"`);
     } else if (text.charCodeAt(from) === openBracket) {
-      for (this.at++; this.hasNext(); ) this.object(row.fields);
+      for (this.at++; this.hasNext();) this.object(row.fields);
     } else {
       this.object(row.fields);
     }

@@ -159,7 +159,7 @@ export function dividePermits(total: number, wants: readonly number[], spareTo?:
   };
   const order = [...wants.keys()];
   const unmet = (shard: number) => (wants[shard] as number) - (parts[shard] as number);
-  for (let open = order; left > 0; ) {
+  for (let open = order; left > 0;) {
     open = open.filter((shard) => unmet(shard) > 0);
     if (open.length === 0) break;
     give(open, unmet);

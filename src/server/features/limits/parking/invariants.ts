@@ -90,7 +90,7 @@ function checkLists(
 /** Yields a list's keys, and checks its links and counts. */
 function* walk(list: KeyList, priority: number, rows: Rows): Iterable<ParkedKey> {
   let [previous, size, ready] = [0, 0, 0];
-  for (let id = list.head; id !== 0; ) {
+  for (let id = list.head; id !== 0;) {
     const row = rows.get(parkedRowKey(id, priority));
     assert(row !== undefined, "a link points to a parked key", id);
     const parked = decodeParkedKey(row);

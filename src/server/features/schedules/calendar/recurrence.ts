@@ -210,7 +210,7 @@ class AdmittedDays {
   /** Returns the first admitted day in [from, end), or `end` if there is none. */
   first(from: number, end: number): number {
     this.work++;
-    for (let day = from; day < end; ) {
+    for (let day = from; day < end;) {
       if (this.year.table[day - this.year.firstDay] === undefined) this.enterYear(day);
       const { firstDay, table } = this.year;
       const found = table[day - firstDay] ?? -1;

@@ -15,7 +15,7 @@ type Handler = (context: HandlerContext) => Promise<unknown>;
 /** Returns the texts of the chunks, with `!` before those that replace. */
 async function textsOf({ tasks }: Client, id: string): Promise<string[]> {
   const texts: string[] = [];
-  for (let position = 0; ; ) {
+  for (let position = 0; ;) {
     const page = await tasks.getOutput(id, { position });
     for (const { text, replaces } of page.chunks as OutputChunk[])
       texts.push(replaces ? `!${text}` : text);

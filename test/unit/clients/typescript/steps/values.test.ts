@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { describe, test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { type } from "arktype";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as v from "valibot";
 import { z } from "zod";
 import { defineTask, FailTask } from "../../../../../src/clients/typescript/index.ts";
@@ -29,7 +29,7 @@ describe("the encoding", () => {
     assert.equal(decodeValue(data), data);
   });
 
-  test("generated values come back equal", () => {
+  test("generated values come back equal", async () => {
     const { value } = fc.letrec((tie) => {
       const inner = tie("value");
       const key = fc.constantFrom("a", "$type", "value", "__proto__");
@@ -53,7 +53,7 @@ describe("the encoding", () => {
         ),
       };
     });
-    fc.assert(
+    await fc.assert(
       fc.property(value, (one) => assert.deepEqual(copyOf(one), one)),
       { numRuns: 300 },
     );

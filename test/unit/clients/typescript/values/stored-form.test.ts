@@ -2,7 +2,7 @@ import { deepEqual, equal, match, ok, rejects } from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import type { StandardSchemaV1 } from "@standard-schema/spec";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as v from "valibot";
 import { z } from "zod";
 import { defineTask, type QuorumQError } from "../../../../../src/clients/typescript/index.ts";
@@ -47,7 +47,7 @@ for (const [name, build] of Object.entries(libraries)) {
       const size = { minLength: valuesPerSchema, maxLength: valuesPerSchema };
       return fc.tuple(fc.constant(shape), fc.array(inputOf(shape), size));
     });
-    const property = fc.asyncProperty(cases, async ([shape, inputs]) => {
+    const property = fc.property(cases, async ([shape, inputs]) => {
       const schema = build(shape);
       for (const input of inputs) {
         const sent = await send(schema, input).catch((error: QuorumQError) => {

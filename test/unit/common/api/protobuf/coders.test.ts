@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MessageTypeDefinition } from "@grpc/proto-loader";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   encodeCreateAcks,
   encodeSettleAcks,
@@ -96,8 +96,8 @@ function checkTask(frame: CreateFrame, task: WireTask): void {
   assert.equal(frame.runAtMs, ms);
 }
 
-test("reads every create that protobufjs writes", () => {
-  fc.assert(
+test("reads every create that protobufjs writes", async () => {
+  await fc.assert(
     fc.property(fc.array(wireTask, { maxLength: 20 }), bytes, (tasks, runId) => {
       const event = { create_batch: { tasks: tasks.map(toProto), run_id: runId } };
       const sent = type("producerpb.ProducerClientEvent").serialize(event);
@@ -114,8 +114,8 @@ test("reads every create that protobufjs writes", () => {
   );
 });
 
-test("reads a single create with its run id", () => {
-  fc.assert(
+test("reads a single create with its run id", async () => {
+  await fc.assert(
     fc.property(wireTask, bytes, (task, runId) => {
       const event = { create: { ...toProto(task), run_id: runId } };
       const sent = type("producerpb.ProducerClientEvent").serialize(event);
@@ -128,7 +128,7 @@ test("reads a single create with its run id", () => {
   );
 });
 
-test("writes creates that protobufjs reads", () => {
+test("writes creates that protobufjs reads", async () => {
   const input = fc.record({
     seq,
     queue: text,
@@ -141,7 +141,7 @@ test("writes creates that protobufjs reads", () => {
     idempotencyKey: text,
     fields: anyFields,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(input, { minLength: 1, maxLength: 20 }), bytes, (drawn, runId) => {
       const inputs = drawn.map(({ fields, ...one }) => ({ ...one, ...fields }));
       const batch = theirs(
@@ -191,8 +191,8 @@ const wireResult = fc.record({
   lease_token: seq,
 });
 
-test("reads every result that protobufjs writes", () => {
-  fc.assert(
+test("reads every result that protobufjs writes", async () => {
+  await fc.assert(
     fc.property(fc.array(wireResult, { maxLength: 20 }), (results) => {
       const event = { result_batch: { results } };
       const sent = type("workerpb.WorkerClientEvent").serialize(event);
@@ -216,10 +216,15 @@ test("reads every result that protobufjs writes", () => {
   );
 });
 
-test("reads nacks, heartbeats, abandons and readys that protobufjs writes", () => {
-  const fields = fc.record({ task_id: taskId, lease_token: seq, seconds: int32, reason: text });
+test("reads nacks, heartbeats, abandons and readys that protobufjs writes", async () => {
+  const fields = fc.record({
+    task_id: taskId,
+    lease_token: seq,
+    seconds: int32,
+    reason: text,
+  });
   const client = type("workerpb.WorkerClientEvent");
-  fc.assert(
+  await fc.assert(
     fc.property(fields, fc.boolean(), fc.array(text), (item, immediate, commands) => {
       const { task_id, lease_token, seconds, reason } = item;
       const postpone = !immediate;
@@ -260,7 +265,7 @@ test("reads nacks, heartbeats, abandons and readys that protobufjs writes", () =
   );
 });
 
-test("writes settles that protobufjs reads", () => {
+test("writes settles that protobufjs reads", async () => {
   const input = fc.record({
     taskId,
     leaseToken: seq,
@@ -269,7 +274,7 @@ test("writes settles that protobufjs reads", () => {
     error: text,
     cost: seq,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(input, { minLength: 1, maxLength: 20 }), positive, (inputs, seconds) => {
       const name = "workerpb.WorkerClientEvent";
       const expected = inputs.map((one) => ({
@@ -354,9 +359,13 @@ const failure = fc.option(
   { nil: undefined },
 );
 
-test("writes create acks that protobufjs and the client read", () => {
-  const item = fc.record({ seq, failure, duplicate: fc.integer({ min: 0, max: 1 }) });
-  fc.assert(
+test("writes create acks that protobufjs and the client read", async () => {
+  const item = fc.record({
+    seq,
+    failure,
+    duplicate: fc.integer({ min: 0, max: 1 }),
+  });
+  await fc.assert(
     fc.property(fc.array(item, { maxLength: 20 }), (items) => {
       const tasks = items.map((one) => ({ seq: one.seq, command: "q" }));
       const sent = type("producerpb.ProducerClientEvent").serialize({ create_batch: { tasks } });
@@ -410,10 +419,10 @@ test("the response to half a million invalid tasks takes 12 MB, because only the
   assert.equal(failures[errorMessagesMax]?.code, "invalid_argument");
 });
 
-test("writes settle acks that protobufjs and the client read", () => {
+test("writes settle acks that protobufjs and the client read", async () => {
   const kinds = ["result", "nack", "heartbeat", "abandon"] as const;
   const name = "workerpb.WorkerServerEvent";
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...kinds), taskId, failure, delay, (kind, id, error, time) => {
       const sent = type("workerpb.WorkerClientEvent").serialize({ [kind]: { task_id: id } });
       const frame = settleFrame(wire.worker.Stream.requestDeserialize(sent));
@@ -460,7 +469,7 @@ test("rounds the delay in a nack's ack up to whole seconds", () => {
   assert.equal(ack["applied_delay_seconds"], 2);
 });
 
-test("writes tasks that protobufjs and the client read", () => {
+test("writes tasks that protobufjs and the client read", async () => {
   const shape = fc.record({
     payloads: fc.array(bytes, { minLength: 1, maxLength: 5 }),
     queue: text,
@@ -469,7 +478,7 @@ test("writes tasks that protobufjs and the client read", () => {
     leaseToken: seq,
     fields: fc.option(anyFields),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(shape, { minLength: 1, maxLength: 4 }), (shapes) => {
       const grants = shapes.map((one) => exampleGrant(one.payloads, one));
       const response = encodeTaskBatch(grants);

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MessageTypeDefinition } from "@grpc/proto-loader";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type {
   ProducerClientEvent,
   WorkerClientEvent,
@@ -54,7 +54,7 @@ test("every truncated frame is either decoded or malformed", () => {
   assert.equal(malformed, create.length + results.length - 2);
 });
 
-test("random and flipped bytes lead to an event or a DecodeError", () => {
+test("random and flipped bytes lead to an event or a DecodeError", async () => {
   const flipped = fc
     .tuple(fc.constantFrom(create, results), fc.nat(), fc.integer({ min: 1, max: 255 }))
     .map(([frame, at, mask]) => {
@@ -64,7 +64,7 @@ test("random and flipped bytes lead to an event or a DecodeError", () => {
       return copy;
     });
   const random = fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(flipped, random), (bytes) => {
       for (const service of [wire.producer, wire.worker]) {
         const event = service.Stream.requestDeserialize(bytes);

@@ -8,13 +8,7 @@ import type {
 } from "../../../../../src/server/features/workflows/state.ts";
 
 export type ModelState =
-  | "waiting"
-  | "ready"
-  | "leased"
-  | "completed"
-  | "failed"
-  | "canceled"
-  | "removed";
+  "waiting" | "ready" | "leased" | "completed" | "failed" | "canceled" | "removed";
 
 export interface ModelMember {
   readonly name: string;
@@ -103,7 +97,7 @@ export class ModelWorkflow {
   private rerun(selected: readonly ModelMember[]): number {
     const again = new Set([...selected, ...this.tasks.filter(({ isCut }) => isCut)]);
     const isBad = (task: ModelMember) => this.isBad(task) && !again.has(task);
-    for (let size = -1; size !== again.size; ) {
+    for (let size = -1; size !== again.size;) {
       size = again.size;
       if (this.tasks.some((task) => isBad(task) && this.isFatal(task))) again.clear();
       for (const task of again) if (this.isBlocked(task, isBad)) again.delete(task);
@@ -118,7 +112,7 @@ export class ModelWorkflow {
   settle(): void {
     if (this.state !== "active") return;
     const isBad = (task: ModelMember) => this.isBad(task);
-    for (let hasChanged = true; hasChanged; ) {
+    for (let hasChanged = true; hasChanged;) {
       if (this.tasks.some((task) => isBad(task) && this.isFatal(task))) {
         this.end("failed");
         return;

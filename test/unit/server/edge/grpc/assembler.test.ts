@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { BufferPool } from "../../../../../src/common/base/byte-collector.ts";
 import { defaultBudget } from "../../../../../src/common/base/constants/budget.ts";
 import { constants, MiB } from "../../../../../src/common/base/constants/index.ts";
@@ -61,8 +61,8 @@ class Call {
 
 const free: PartialMessageTracker = { setHeld: () => undefined };
 
-test("messages are reassembled however the data is split", () => {
-  fc.assert(
+test("messages are reassembled however the data is split", async () => {
+  await fc.assert(
     fc.property(
       fc.array(fc.uint8Array({ maxLength: 100 }), { maxLength: 40 }),
       fc.array(fc.integer({ min: 1, max: 60 }), { minLength: 1 }),

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import protobuf from "protobufjs";
-import descriptor, { type IFileDescriptorSet } from "protobufjs/ext/descriptor/index.js";
+import descriptor, { type IFileDescriptorSet } from "protobufjs/ext/descriptor.js";
 
 const folder = fileURLToPath(new URL("../../../../../proto/", import.meta.url));
 const target = new URL("../../../../../src/server/edge/grpc/descriptors.ts", import.meta.url);

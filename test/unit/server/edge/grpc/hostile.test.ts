@@ -263,7 +263,7 @@ test("5.2-15 a thousand metadata keys, or a megabyte of them, close the call or 
   const socket = connect(on.port, "127.0.0.1");
   const responses: Buffer[] = [];
   socket.on("error", () => undefined);
-  socket.on("data", (chunk) => responses.push(chunk));
+  socket.on("data", (chunk: Buffer) => responses.push(chunk));
   socket.write(Buffer.concat([preface, h2Frame(4, 0, 0, Buffer.alloc(0)), first]));
   const last = h2Frame(9, 4, 1, Buffer.alloc(0));
   socket.write(Buffer.concat([...Array.from({ length: 64 }, () => part), last]));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import * as grpc from "@grpc/grpc-js";
-import descriptor, { type IFileDescriptorProto } from "protobufjs/ext/descriptor/index.js";
+import descriptor, { type IFileDescriptorProto } from "protobufjs/ext/descriptor.js";
 import { WireReader } from "../../../../../src/common/api/protobuf/wire.ts";
 import { startServer, type TestServer, until } from "./harness.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { StreamLeases } from "../../../../../src/server/edge/grpc/stream-leases.ts";
 
 /** Ids with few different hashes (bytes 8..13 are not hashed), so that they form long clusters. */
@@ -14,8 +14,8 @@ const id = fc
   });
 const step = fc.record({ id, kind: fc.constantFrom("set", "delete"), token: fc.nat({ max: 99 }) });
 
-test("behaves like a Map, through growth and deletes", () => {
-  fc.assert(
+test("behaves like a Map, through growth and deletes", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 100, maxLength: 400 }), (steps) => {
       const leases = new StreamLeases();
       const model = new Map<string, number>();

@@ -39,7 +39,7 @@ test("busy clients get responses, then a rejection, and never a reset", withTime
     let isOver = false;
     const clients = Array.from({ length: 8 }, async () => {
       const agent = new Agent({ keepAlive: true });
-      for (let last: number | string = 0; !isOver && last !== "ECONNREFUSED"; ) {
+      for (let last: number | string = 0; !isOver && last !== "ECONNREFUSED";) {
         last = await send(http, agent);
         seen.add(last);
       }

@@ -9,7 +9,7 @@ const nonZero = ({ counts }: Reply) =>
 
 async function allResults(node: BatchNode, query: Record<string, string>): Promise<Reply[]> {
   const results: Reply[] = [];
-  for (let page = query; ; ) {
+  for (let page = query; ;) {
     const reply = await node.ok("GET /batches/:id/results", { query: page });
     results.push(...reply.results);
     if (reply.cursor === undefined) return results;

@@ -58,7 +58,7 @@ async function listAll({ engine, now }: Driver, prefix: string, limit: number): 
     },
   } as Pick<ShardData, "inSlices"> as ShardData;
   const keys: string[] = [];
-  for (let after: string | null = ""; after !== null; ) {
+  for (let after: string | null = ""; after !== null;) {
     const args = { tenant, queue: "q", prefix, after, limit };
     const page = (await valuePageQuery.run(shard, args)) as {
       values: readonly { key: string }[];

@@ -107,7 +107,7 @@ export class Api {
 
   /** Claims up to 1,000 tasks, and settles them all in the same way. */
   async settleMany(queue: string, count: number, result: object): Promise<void> {
-    for (let left = count; left > 0; ) {
+    for (let left = count; left > 0;) {
       const body = { queues: [queue], count: left };
       const { tasks } = await this.call<{ tasks: ClaimedTask[] }>("POST /tasks/claim/bulk", {
         body,
@@ -125,7 +125,7 @@ export class Api {
   /** Follows the cursor to the end. */
   async list(query: Query, options: Options = {}): Promise<Task[]> {
     const tasks: Task[] = [];
-    for (let after = {}; ; ) {
+    for (let after = {}; ;) {
       const page = await this.call<TaskPage>("GET /tasks", {
         ...options,
         query: { ...query, ...after },

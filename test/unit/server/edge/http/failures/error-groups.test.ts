@@ -159,7 +159,7 @@ test("workflows can be filtered and ordered by time, and show durations and erro
 
   const list = async (filter: Record<string, string>) => {
     const ids: string[] = [];
-    for (let after = {}; ; ) {
+    for (let after = {}; ;) {
       const query = { ...filter, ...after, limit: "1" };
       const page = await api.call<Type.Static<typeof workflowPageSchema>>("GET /workflows", {
         query,

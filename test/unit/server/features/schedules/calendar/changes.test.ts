@@ -43,7 +43,7 @@ for (const [timeZone, changes] of Object.entries(fixture.changes)) {
       for (const [text, outcome] of changes) {
         const change = Date.parse(text);
         const found: number[] = [];
-        for (let at = change - 180 * minute; ; ) {
+        for (let at = change - 180 * minute; ;) {
           at = finishSlices(calendar.next(when, at));
           if (at > change + 240 * minute) break;
           found.push((at - change) / minute);
