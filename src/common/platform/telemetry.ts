@@ -1,7 +1,10 @@
 /**
  * Sends a node's spans and metrics over OTLP. This file is loaded only if an endpoint is set. The libraries read
- * the standard variables for headers, certificates, compression and timeouts by themselves.
+ * the standard variables for headers, compression and timeouts by themselves.
  */
+import { readFileSync } from "node:fs";
+import { Agent as HttpAgent } from "node:http";
+import { Agent as HttpsAgent } from "node:https";
 import { type Attributes, type HrTime, ROOT_CONTEXT, SpanKind, trace } from "@opentelemetry/api";
 import { OTLPMetricExporter as GrpcMetrics } from "@opentelemetry/exporter-metrics-otlp-grpc";
 import { OTLPMetricExporter as HttpMetrics } from "@opentelemetry/exporter-metrics-otlp-proto";
@@ -72,15 +75,29 @@ export function startTelemetry(deps: TelemetryDeps, options: TelemetryOptions): 
 }
 
 type Resource = ReturnType<typeof resourceFromAttributes>;
+type Signal = "TRACES" | "METRICS";
 
 /**
  * Returns an exporter's options. A signal-specific endpoint variable takes precedence; the exporter
  * reads it itself.
  */
-function configOf(signal: "TRACES" | "METRICS", { endpoint, protocol }: TelemetryOptions) {
-  if (process.env[`OTEL_EXPORTER_OTLP_${signal}_ENDPOINT`]) return {};
-  if (protocol === "grpc") return { url: endpoint };
-  return { url: `${endpoint.replace(/\/+$/u, "")}/v1/${signal.toLowerCase()}` };
+function configOf(signal: Signal, { endpoint, protocol }: TelemetryOptions) {
+  const hasEndpoint = Boolean(process.env[`OTEL_EXPORTER_OTLP_${signal}_ENDPOINT`]);
+  if (protocol === "grpc") return hasEndpoint ? {} : { url: endpoint };
+  const url = `${endpoint.replace(/\/+$/u, "")}/v1/${signal.toLowerCase()}`;
+  const httpAgentOptions = async (scheme: string) => directAgent(signal, scheme);
+  return { httpAgentOptions, ...(hasEndpoint ? {} : { url }) };
+}
+
+/** The exporters' own agent would send everything to the web proxy, even for loopback. */
+function directAgent(signal: Signal, scheme: string): HttpAgent {
+  if (scheme === "http:") return new HttpAgent({ keepAlive: true });
+  const [ca, cert, key] = ["CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map((name) => {
+    const { env } = process;
+    const path = env[`OTEL_EXPORTER_OTLP_${signal}_${name}`] || env[`OTEL_EXPORTER_OTLP_${name}`];
+    return path ? readFileSync(path) : undefined;
+  });
+  return new HttpsAgent({ keepAlive: true, ca, cert, key });
 }
 
 /** Logs when exports start failing and when they recover. The exporters themselves log nothing. */

@@ -41,14 +41,24 @@ test("the exposition's metrics keep their names, labels and values", async () =>
   ]);
 });
 
-test("a failing collector is logged, and an unresponsive one does not delay shutdown", async () => {
+test("a collector is reached without the web proxy, a failing one is logged, and an unresponsive one does not delay shutdown", async (t) => {
+  const requested: unknown[] = [];
   const receiver = createServer((request, response) => {
+    requested.push(request.url);
     if (request.url !== "/v1/traces") return;
     response.statusCode = 404;
     response.end();
   });
   await new Promise<void>((resolve) => receiver.listen(0, "127.0.0.1", resolve));
   const { port } = receiver.address() as { port: number };
+  // A proxy would get absolute URLs.
+  const { env } = process;
+  process.env = { ...env, http_proxy: `http://127.0.0.1:${port}`, no_proxy: "", NO_PROXY: "" };
+  t.after(() => {
+    process.env = env;
+    receiver.close();
+    receiver.closeAllConnections();
+  });
   const warnings: (LogFields | undefined)[] = [];
   const logger = { warn: (_: string, fields?: LogFields) => warnings.push(fields) };
   const telemetry = startTelemetry(
@@ -78,6 +88,5 @@ test("a failing collector is logged, and an unresponsive one does not delay shut
     warnings.map((fields) => fields?.["signal"]),
     ["traces"],
   );
-  receiver.close();
-  receiver.closeAllConnections();
+  assert.deepEqual(requested.sort(), ["/v1/metrics", "/v1/traces"]);
 });
