@@ -219,7 +219,7 @@ def test_options_are_checked_by_the_rules_of_the_server():
     for case in (one for one in table["cases"] if one["options"].keys() <= names.keys()):
         options = {names[name]: one for name, one in case["options"].items()}
         if "run_at" in options:
-            options["run_at"] = datetime.fromisoformat(options["run_at"].replace("Z", "+00:00"))
+            options["run_at"] = datetime.fromisoformat(options["run_at"])
         assert accepts(1, **options) == case["isValid"], str(case)[:200]
         outcomes |= {(name, case["isValid"]) for name in options}
     assert len(outcomes) == 2 * len(names) - 1  # No batch id is valid.

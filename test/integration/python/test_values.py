@@ -1,4 +1,7 @@
 import json
+import subprocess
+import sys
+import tempfile
 import unittest
 from collections import Counter, defaultdict
 from dataclasses import dataclass
@@ -143,3 +146,24 @@ class ErrorValueTest(unittest.TestCase):
 
     def test_classes_of_one_name_are_told_apart(self):
         self.assertEqual([type(restored(kind())) for kind in (NoUser, NoOrder)], [NoUser, NoOrder])
+
+
+class LazyImportTest(unittest.TestCase):
+    def test_a_restored_error_has_the_class_that_its_handler_imports_lazily(self):
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "bank").mkdir()
+            Path(folder, "bank/__init__.py").write_text("from .errors import Declined")
+            Path(folder, "bank/errors.py").write_text("class Declined(Exception): pass")
+            Path(folder, "shop.py").write_text("from bank import Declined")
+            for statement, name in [
+                ("lazy import bank", "bank.Declined"),
+                ("lazy from bank.errors import Declined as No", "No"),
+                ("lazy from shop import Declined", "Declined"),
+            ]:
+                program = f"""
+from quorumq._step_errors import restore_error
+{statement}
+error = restore_error({{"classes": ["bank.errors:Declined"], "message": "x", "args": ["x"]}})
+assert isinstance(error, {name}), type(error)
+"""
+                subprocess.run([sys.executable, "-c", program], cwd=folder, check=True)

@@ -197,8 +197,6 @@ def _parts_of(future: Waiter) -> Iterable[Waiter] | None:
         match _place_of(future):
             case "asyncio.tasks", "_wait":
                 parts = _locals_of(future).get("fs")
-            case "asyncio.tasks", "wait_for" if asyncio.isfuture(_locals_of(future).get("fut")):
-                parts = [_locals_of(future)["fut"]]
             case "asyncio.taskgroups", _:
                 parts = getattr(_locals_of(future).get("self"), "_tasks", None)
             case _:

@@ -18,9 +18,11 @@ import sys
 import traceback
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 from uuid import UUID
@@ -245,7 +247,7 @@ def _class_of(data: Mapping[str, Any], accepts: Callable[[type], bool]) -> Any:
 
 def _decode_time(text: str, data: Mapping[str, Any]) -> Any:
     kind = time if data["$type"] == "time" else datetime
-    value = kind.fromisoformat(text.replace("Z", "+00:00")).replace(fold=data.get("fold", 0))
+    value = kind.fromisoformat(text).replace(fold=data.get("fold", 0))
     return value.replace(tzinfo=ZoneInfo(data["zone"])) if "zone" in data else value
 
 
@@ -325,9 +327,22 @@ def _member_at(module: str, qualified_name: str) -> Any:
     return found
 
 
+def _resolve_lazy_imports(module: str, qualified_name: str) -> None:
+    """Performs those of the application's `lazy` imports that name a class or its package."""
+    for name in list(sys.lazy_modules):
+        source, _, last = name.rpartition(".")
+        with suppress(ImportError):
+            if source and last == qualified_name.partition(".")[0]:
+                getattr(import_module(source), last, None)
+            elif name.partition(".")[0] == module.partition(".")[0]:
+                import_module(name)
+
+
 def class_at(path: str, base: type = object) -> Any:
     """Returns the subclass of `base` that has a path, or None if it is not loaded."""
     module, _, qualified_name = path.partition(":")
+    if module not in sys.modules:
+        _resolve_lazy_imports(module, qualified_name)
     if module not in sys.modules:
         return None
     found = _member_at(module, qualified_name)
