@@ -17,7 +17,7 @@ import { type Eligibility, eligibilities } from "./leader-eligibility.ts";
 export interface LeadershipTransferDeps {
   /** The local replicas by shard. An element changes when a snapshot replaces its replica. */
   readonly shards: readonly (Shard | null)[];
-  readonly cluster: Pick<ClusterMembership, "isConnected" | "isEligible">;
+  readonly cluster: Pick<ClusterMembership, "isConnected" | "isEligible" | "isStopping">;
   readonly timers: Timers;
   /** Whether the target must be eligible. If false, eligible targets are only preferred. */
   readonly eligibleOnly: boolean;
@@ -80,11 +80,12 @@ export class EligibilityManager {
   }
 }
 
-/** Returns the most up-to-date connected voter, preferring eligible ones; null if there is none. */
+/** Returns the most up-to-date voter that stays connected, preferring eligible ones; null if there is none. */
 function pickTransferee({ group }: Shard, { cluster, eligibleOnly }: LeadershipTransferDeps) {
   const { progress, transferee } = group.status();
   const connected = progress.filter(
-    ({ id, isLearner }) => id !== group.selfId && !isLearner && cluster.isConnected(id),
+    ({ id, isLearner }) =>
+      id !== group.selfId && !isLearner && cluster.isConnected(id) && !cluster.isStopping(id),
   );
   const eligible = connected.filter(({ id }) => cluster.isEligible(id));
   const candidates = eligible.length > 0 || eligibleOnly ? eligible : connected;

@@ -26,6 +26,8 @@ function shardOf(voters: readonly Voter[]) {
   return { shard, requested, slot: shard as unknown as Shard };
 }
 
+const stoppingId = 6;
+
 function transferOf(
   slots: (Shard | null)[],
   connected: readonly number[],
@@ -41,6 +43,7 @@ function transferOf(
   };
   const cluster = {
     isConnected: (id: number) => connected.includes(id),
+    isStopping: (id: number) => id === stoppingId,
     isEligible: (id: number) => connected.includes(id) && !ineligible.includes(id),
   };
   const transfer = startLeadershipTransfer({
@@ -52,14 +55,15 @@ function transferOf(
   return { transfer, look: () => due.shift()?.(), due };
 }
 
-test("the most up-to-date voter becomes leader, never a learner or an unreachable node", () => {
+test("the most up-to-date voter becomes leader, never a learner, or an unreachable or stopping node", () => {
   const { shard, requested, slot } = shardOf([
     { id: 2, match: 5 },
     { id: 3, match: 8 },
     { id: 4, match: 9, isLearner: true },
     { id: 5, match: 9 },
+    { id: stoppingId, match: 9 },
   ]);
-  const { transfer } = transferOf([null, slot], [2, 3, 4]);
+  const { transfer } = transferOf([null, slot], [2, 3, 4, stoppingId]);
   assert.deepEqual(requested, [3]);
   assert.equal(transfer.isInProgress, true);
   shard.leads = false;
