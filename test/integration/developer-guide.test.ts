@@ -118,7 +118,7 @@ async function runSession(text: string, folder: string, url: string): Promise<vo
   const lines = text.split(/(?<=\n)/);
   const script = lines.flatMap((line) => (line.startsWith("$ ") ? [line.slice(2)] : [])).join("");
   const shown = lines.filter((line) => !line.startsWith("$ ")).join("");
-  const parts = shown.split(/…\n?/).map((part) => part.replace(/[$()*+.?[\\\]^{|}]/g, "\\$&"));
+  const parts = shown.split(/…\n?/).map(RegExp.escape);
   assert.match(await runShell(script, folder, url), new RegExp(`^${parts.join("[^]*?")}$`));
 }
 

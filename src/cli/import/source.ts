@@ -334,7 +334,7 @@ async function hasQueueKeys(redis: RedisConnection, { base, prefix, name }: Redi
 
 export function matchesAny(patterns: readonly string[], text: string): boolean {
   return patterns.some((pattern) => {
-    const source = pattern.replace(/[$()+.?[\\\]^{|}]/gu, "\\$&").replaceAll("*", ".*");
+    const source = pattern.split("*").map(RegExp.escape).join(".*");
     return new RegExp(`^${source}$`, "su").test(text);
   });
 }

@@ -43,21 +43,13 @@ export function runShardProcess(): void {
   process.on("uncaughtException", (error) => shard.fail(error));
 }
 
-/** A Promise that is resolved from outside. */
-class Deferred<T = void> {
-  resolve: (value: T) => void = () => undefined;
-  readonly promise = new Promise<T>((resolve) => {
-    this.resolve = resolve;
-  });
-}
-
 class ShardProcess implements ShardProcessApi {
   private readonly channel: IpcChannel<PrimaryApi, ShardProcessApi>;
   private readonly steps = {
-    listening: new Deferred<number>(),
-    ports: new Deferred<readonly number[]>(),
-    drained: new Deferred(),
-    mayClose: new Deferred(),
+    listening: Promise.withResolvers<number>(),
+    ports: Promise.withResolvers<readonly number[]>(),
+    drained: Promise.withResolvers<void>(),
+    mayClose: Promise.withResolvers<void>(),
   };
   private effects: NodeEffects | null = null;
   private node: ManagedNode | null = null;

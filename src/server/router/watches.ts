@@ -54,10 +54,7 @@ export class TopicWatches {
         retryAfterSeconds: 1,
       });
     }
-    let resolve: () => void = () => undefined;
-    const woken = new Promise<void>((done) => {
-      resolve = done;
-    });
+    const { promise: woken, resolve } = Promise.withResolvers<void>();
     const timer = this.timers.after(waitMs, () => resolve());
     const wake = () => resolve();
     signal?.addEventListener("abort", wake);

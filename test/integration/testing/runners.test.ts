@@ -159,10 +159,7 @@ test("the kit rejects an SDK of another version", async () => {
 test("the documented example passes, and may write no file", async () => {
   const blocks = new DocumentBlocks("src/docs/reference/testing.md");
   writeFileSync(join(project, "example.mjs"), blocks.take("js", "createTestServer"));
-  const permission = ["--permission", "--experimental-permission"].find((flag) =>
-    process.allowedNodeEnvironmentFlags.has(flag),
-  );
-  const flags = [permission as string, "--allow-fs-read=*", "--test-reporter", "tap"];
+  const flags = ["--permission", "--allow-fs-read=*", "--test-reporter", "tap"];
   assert.match(await run([...flags, "example.mjs"]), /# pass 2\n/);
   assert.deepEqual(blocks.left(), []);
 });

@@ -38,10 +38,7 @@ export async function releaseLeases(
   directory: ShardDirectory,
   visit: (shard: Shard) => Promise<void>,
 ): Promise<RestoredShard> {
-  let fatal: ((error: unknown) => void) | null = null;
-  const failed = new Promise<never>((_, reject) => {
-    fatal = reject;
-  });
+  const { promise: failed, reject: onFatal } = Promise.withResolvers<never>();
   failed.catch(() => undefined);
   const replica = await openReplica(
     {
@@ -49,7 +46,7 @@ export async function releaseLeases(
       isOffline: true,
       calendar: undefined,
       peers: null,
-      onFatal: (error) => fatal?.(error),
+      onFatal,
     },
     directory,
     null,

@@ -16,8 +16,7 @@ test("attributes without members are absent", () => {
 });
 
 test("a merge gives the same members as one of the parsed objects", async () => {
-  // JSON.parse of Node.js 24 can confuse a lone backslash with other escaped names.
-  const name = fc.constantFrom("", "a", '"', "end\\", "{:,", "é");
+  const name = fc.constantFrom("", "a", '"', "\\", "end\\", "{:,", "é");
   const object = fc.dictionary(
     name,
     fc.jsonValue({ maxDepth: 2 }).filter((one) => one !== null),

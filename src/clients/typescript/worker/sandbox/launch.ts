@@ -38,8 +38,7 @@ async function main({ name, url, kind }) {
   try {
     const require = createRequire(url);
     const flags = [...process.execArgv, process.env.NODE_OPTIONS].join(" ");
-    // On older versions of Node.js, tsx registers its loader only in the main thread. The CommonJS
-    // build of its API cannot do so.
+    // tsx registers its loader only in the main thread. The CommonJS build of its API cannot do so.
     if (kind === "thread" && /\\btsx\\b/.test(flags)) {
       try {
         const api = require.resolve("tsx/esm/api").replace(/cjs$/, "mjs");
