@@ -16,13 +16,13 @@ import { launchServer, makeDirectory, type Server, startServer, untilReady } fro
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const tools = [
-  "ts-5.0@npm:typescript@5.0.4",
-  ...(isNightly ? ["ts-5.6@npm:typescript@5.6.3"] : []),
-  "ts-7@npm:typescript@7.0.2",
+  // The oldest version that reads the types of Node.js 26.
+  "ts-5.6@npm:typescript@5.6.3",
+  "ts-7@npm:typescript@7.1.2",
   "@types/node@26.6.13",
   "esbuild@0.28.2",
   "jest@30.5.2",
-  "vitest@4.0.15",
+  "vitest@5.1.2",
 ];
 
 const directory = makeDirectory();
@@ -240,7 +240,7 @@ console.log(same, createRequire(import.meta.url)("quorumq/package.json").name);`
     assert.equal(runsWell(process.execPath, ["copies.mjs"]), "true quorumq\n");
   });
 
-  test("has types for TypeScript from 5.0 on, in every moduleResolution", () => {
+  test("has types for TypeScript from 5.6 on, in every moduleResolution", () => {
     write(
       "types.ts",
       `import { createClient, defineTask, FailTask, type WorkerTask } from "quorumq";
@@ -261,8 +261,10 @@ client.tasks.enqueue(cut, { id: "1" });
     );
     const options = ["--noEmit", "--strict", "--target", "es2022", "--types", "node", "types.ts"];
     const kinds = {
-      "ts-5.0": ["commonjs node", ...(isNightly ? ["node16 node16", "esnext bundler"] : [])],
-      "ts-5.6": isNightly ? ["nodenext nodenext"] : [],
+      "ts-5.6": [
+        "commonjs node",
+        ...(isNightly ? ["node16 node16", "nodenext nodenext", "esnext bundler"] : []),
+      ],
       "ts-7": ["commonjs bundler", "nodenext nodenext"],
     };
     for (const [compiler, settings] of Object.entries(kinds)) {

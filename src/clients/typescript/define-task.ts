@@ -22,7 +22,6 @@ import type {
   SandboxOptions,
   SignalSchemas,
   TaskDefinition,
-  Uninferred,
 } from "./tasks/definition.ts";
 import { isTaskDefinition } from "./tasks/definition.ts";
 import { announceDefinition } from "./tasks/reloads.ts";
@@ -65,7 +64,7 @@ export interface TaskConfig<
   /** Up to 8 concurrency and rate limits. */
   readonly limit?: DeclaredLimit | readonly DeclaredLimit[] | undefined;
   /** Up to 32 schedules. The server names each `<name>.<key>`, and deletes one that is no longer declared. */
-  readonly schedules?: Readonly<Record<string, DeclaredSchedule<Uninferred<Input>>>> | undefined;
+  readonly schedules?: Readonly<Record<string, DeclaredSchedule<NoInfer<Input>>>> | undefined;
   /**
    * The tasks of a workflow that must complete first, by their names in that workflow. The handler
    * receives their results in `context.results`.
@@ -90,15 +89,12 @@ export interface TaskConfig<
    * has ended, and the task is canceled only then. It can use steps, and is retried like a handler.
    */
   readonly onCancel?:
-    | ((
-        payload: Uninferred<Payload>,
-        context: HandlerContext<ResultsOf<After>, Signals>,
-      ) => unknown)
+    | ((payload: NoInfer<Payload>, context: HandlerContext<ResultsOf<After>, Signals>) => unknown)
     | undefined;
   /** The same for a task that has failed for good, also by a crash. Its error is that of the task. */
   readonly onFailure?:
     | ((
-        payload: Uninferred<Payload>,
+        payload: NoInfer<Payload>,
         context: HandlerContext<ResultsOf<After>, Signals>,
         error: TaskFailedError,
       ) => unknown)
@@ -205,7 +201,7 @@ export function defineTask<
   Signals extends SignalSchemas = SignalSchemas,
 >(
   config: TaskConfig<Payload, Input, ResultSchema, Returned, After, Signals>,
-): Uninferred<DefinedTask<Payload, Input, ResultSchema, Returned, After, Signals>>;
+): NoInfer<DefinedTask<Payload, Input, ResultSchema, Returned, After, Signals>>;
 export function defineTask(given: object): TaskDefinition {
   const config = given as TaskConfig<never, unknown, StandardSchemaV1, unknown, Dependencies>;
   const {

@@ -10,7 +10,6 @@ import type {
   NewTaskOptions,
   SignalSchemas,
   TaskDefinition,
-  Uninferred,
 } from "../tasks/definition.ts";
 
 /** The argument of a step's function. */
@@ -178,7 +177,7 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
    */
   invoke<Input, Result, After extends object>(
     task: TaskDefinition<Input, Result, After> & Independent<After>,
-    payload: Uninferred<Input>,
+    payload: NoInfer<Input>,
     options?: InvokeOptions,
   ): ChildTask<Result>;
   invoke(queue: string, payload: unknown, options?: InvokeOptions): ChildTask<unknown>;
@@ -211,7 +210,7 @@ export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
    * });
    * @param initial - the state of the first round; any value that `run` can return
    */
-  loop<State, Returned extends Uninferred<State> | LoopResult<unknown>>(
+  loop<State, Returned extends NoInfer<State> | LoopResult<unknown>>(
     name: string,
     initial: State,
     body: (state: State, round: LoopRound<Signals>) => Returned | PromiseLike<Returned>,

@@ -21,9 +21,6 @@ export type TaskBefore<Name extends string = string> =
       readonly onFailure: "cancel" | "run" | "fail";
     };
 
-/** Like `NoInfer`, which needs TypeScript 5.4. */
-export type Uninferred<Type> = [Type][Type extends unknown ? 0 : never];
-
 /** The options of a new task. Omitted options take the queue's or the server's default. */
 export interface NewTaskOptions extends WithDurations<TaskOptions> {}
 
@@ -142,7 +139,7 @@ export interface TaskDefinition<
   with<const Names extends string = never>(
     payload: Input,
     options?: NewTaskOptions & { readonly after?: readonly TaskBefore<Names>[] | undefined },
-  ): BoundTask<Input, Result, After, Uninferred<Names>>;
+  ): BoundTask<Input, Result, After, NoInfer<Names>>;
 }
 
 /** A definition with the payload and options of one task. See `TaskDefinition.with`. */

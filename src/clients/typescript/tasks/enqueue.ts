@@ -23,7 +23,6 @@ import {
   type NoDependencies,
   type SignalSchemas,
   type TaskDefinition,
-  type Uninferred,
   type UntypedTask,
 } from "./definition.ts";
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "./handle.ts";
@@ -83,7 +82,7 @@ export interface TaskCreation {
    */
   enqueue<Input, Result, After extends object, Signals extends SignalSchemas>(
     definition: TaskDefinition<Input, Result, After, Signals> & Independent<After>,
-    payload: Uninferred<Input>,
+    payload: NoInfer<Input>,
     options: NewTaskOptions & InTransaction,
   ): Promise<OutboxHandle<Result, Input, Signals>>;
   /** Like the above, for a queue. */
@@ -109,7 +108,7 @@ export interface TaskCreation {
    */
   enqueue<Input, Result, After extends object, Signals extends SignalSchemas>(
     definition: TaskDefinition<Input, Result, After, Signals> & Independent<After>,
-    ...rest: EnqueueArguments<Uninferred<Input>>
+    ...rest: EnqueueArguments<NoInfer<Input>>
   ): Promise<TaskHandle<Result, Input, Signals>>;
   /**
    * Like `enqueue` with `tx`, for an array of tasks. It validates all of them, and writes them with one
