@@ -159,7 +159,7 @@ test("the kit rejects an SDK of another version", async () => {
 test("the documented example passes, and may write no file", async () => {
   const blocks = new DocumentBlocks("src/docs/reference/testing.md");
   writeFileSync(join(project, "example.mjs"), blocks.take("js", "createTestServer"));
-  const flags = ["--permission", "--allow-fs-read=*", "--test-reporter", "tap"];
+  const flags = ["--permission", "--allow-net", "--allow-fs-read=*", "--test-reporter", "tap"];
   assert.match(await run([...flags, "example.mjs"]), /# pass 2\n/);
   assert.deepEqual(blocks.left(), []);
 });
