@@ -90,6 +90,14 @@ def test_annotations_may_name_later_types_and_those_that_only_mypy_imports(quoru
     assert quorumq_server.client.tasks.enqueue(deferred, Later(2)).result() == [Later(10)]
 
 
+def test_a_payload_type_that_only_mypy_imports_is_refused(quorumq_server):
+    @task("unresolved")
+    def pay(amount: Decimal): ...
+
+    with pytest.raises(TypeError, match=r"pay: name 'Decimal' .* import them at run time"):
+        quorumq_server.serve(pay)
+
+
 def test_an_unpublished_definition_holds_for_its_producers(client):
     pay = define_task("pay", max_attempts=2, run_at=START + HOUR)
     assert client.tasks.enqueue(pay, 1).get().max_attempts == 2

@@ -188,11 +188,15 @@ def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:
     signature = signature_of(handler)
     first = next(iter(signature.parameters.values()))
     given = {"payload": first.annotation, "result": signature.return_annotation}
-    hints = get_type_hints(
-        SimpleNamespace(__annotations__={k: v for k, v in given.items() if v is not first.empty}),
-        getattr(inspect.unwrap(handler), "__globals__", {}),
-        include_extras=True,
-    )
+    annotations = {name: one for name, one in given.items() if one is not first.empty}
+    holder = SimpleNamespace(__annotations__=annotations)
+    scope = getattr(inspect.unwrap(handler), "__globals__", {})
+    try:
+        hints = get_type_hints(holder, scope, include_extras=True)
+    except NameError as error:
+        subject = getattr(handler, "__qualname__", "a handler")
+        rule = "the types of its payload and result are needed to validate them"
+        raise TypeError(f"{subject}: {error}; {rule}, so import them at run time") from error
     return hints.get("payload", Any), hints.get("result", Any)
 
 
