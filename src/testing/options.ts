@@ -1,5 +1,6 @@
 /** The options of a test server. */
 
+import { isDate } from "node:util/types";
 import {
   type Client,
   type ClientOptions,
@@ -87,12 +88,13 @@ const years = { first: 1971, last: 2199 };
 
 /** Converts a time to ms since the epoch; null if it is invalid or out of range. */
 export function epochMsOf(time: Date | string | number): number | null {
+  if (typeof time === "object" && !isDate(time)) return null;
   const date = new Date(time);
   const year = date.getUTCFullYear();
   return year >= years.first && year <= years.last ? date.getTime() : null;
 }
 
-export const timeRule = `must be a time in the years ${years.first} to ${years.last}`;
+export const timeRule = `must be a time (a Date, a text or ms since 1970) in the years ${years.first} to ${years.last}`;
 
 /** @throws QuorumQError invalid_argument */
 export function checkSettingGroups(settings: object = {}): void {

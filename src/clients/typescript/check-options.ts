@@ -55,8 +55,9 @@ export function checkOptions<Options extends object>(
     }
     if (value === null && name !== "payload" && name !== "result") continue;
     const isDuration =
-      typeof value === "string" && (name.endsWith("Seconds") || name === "seconds");
-    options[name] = isDuration ? secondsOfDuration(name, value, path) : value;
+      (typeof value === "string" || typeof value === "object") &&
+      (name.endsWith("Seconds") || name === "seconds");
+    options[name] = isDuration ? secondsOfDuration(name, value as string, path) : value;
   }
   // Methods and getters of a class are not enumerable.
   if (Object.getPrototypeOf(Object.getPrototypeOf(given) ?? {}) === null) return options as never;
@@ -68,7 +69,7 @@ export function checkOptions<Options extends object>(
 /** @throws QuorumQError invalid_argument */
 export function secondsOfDuration(name: string, duration: Duration | string, path = ""): number {
   const seconds = typeof duration === "string" ? parseDuration(duration) : duration;
-  if (seconds === null) throw optionError(path, name, `must be ${durationRule}`);
+  if (typeof seconds !== "number") throw optionError(path, name, `must be ${durationRule}`);
   return seconds;
 }
 

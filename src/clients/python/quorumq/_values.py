@@ -286,7 +286,7 @@ def _decode_model(fields: dict[str, Any], data: Mapping[str, Any]) -> Any:
 
 
 _DECODERS: dict[str, Callable[[Any, Mapping[str, Any]], Any]] = {
-    **dict.fromkeys(("object", "undefined", "url", "regexp"), lambda value, _: value),
+    **dict.fromkeys(("object", "undefined", "url", "regexp", "temporal"), lambda value, _: value),
     **dict.fromkeys(("date", "naive-date", "time"), _decode_time),
     "number": lambda text, _: float(text),
     "bigint": lambda text, _: int(text),

@@ -145,6 +145,7 @@ function encodeObject(
   const tag = tagOf(value);
   if (name === "Buffer" && tag === "Uint8Array")
     return { $type: "bytes", class: "Buffer", value: base64Text(value as Uint8Array) };
+  if (tag === `Temporal.${name}`) return { $type: "temporal", class: name, value: String(value) };
   switch (name === tag && tag) {
     case "Date":
       return { $type: "date", value: (value as Date).toJSON() };
@@ -233,8 +234,23 @@ function decodeText(type: unknown, text: string, className: unknown): unknown {
     }
     case "url":
       return URL.canParse(text) ? new URL(text) : noTag;
+    case "temporal":
+      return decodeTemporal(text, String(className));
     default:
       return noTag;
+  }
+}
+
+type TemporalClasses = Readonly<Record<string, { from(text: string): unknown } | undefined>>;
+
+/** In a runtime without Temporal, the text stands for the value. */
+function decodeTemporal(text: string, className: string): unknown {
+  const classes = (globalThis as { Temporal?: unknown }).Temporal as TemporalClasses | undefined;
+  if (classes === undefined) return text;
+  try {
+    return classes[className]?.from(text) ?? noTag;
+  } catch {
+    return noTag;
   }
 }
 
