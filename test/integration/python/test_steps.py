@@ -1825,6 +1825,49 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_refund_follows_a_charge_that_a_failure_has_canceled(self):
+        trail = []
+
+        async def handler(payload, context):
+            step, has_begun = context.step, asyncio.Event()
+
+            async def charge():
+                has_begun.set()
+                await asyncio.sleep(0.3)
+                trail.append("charge")
+
+            async def refuse():
+                await has_begun.wait()
+                raise FailTask("no stock")
+
+            reserve = refuse() if "own" in payload else step.run("reserve", refuse)
+            try:
+                if payload == "wait":
+                    first, second = map(asyncio.create_task, (reserve, step.run("charge", charge)))
+                    try:
+                        await first
+                    finally:
+                        second.cancel()
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(reserve)
+                    if "block" in payload:
+                        await step.run("charge", charge)
+                    else:
+                        group.create_task(step.run("charge", charge))
+            except* FailTask:
+                await step.cleanup.run("refund", lambda: trail.append("refund"))
+
+        def script():
+            for form in ["task", "block", "own task", "own block", "wait"]:
+                trail.clear()
+                handle = self.enqueue(form, max_attempts=1)
+                handle.result(DEADLINE)
+                self.assertEqual(trail, ["charge", "refund"], form)
+                stored = self.client.tasks.get_step(handle.id, "charge")
+                self.assertEqual(stored.state, "completed", form)
+
+        self.run_with(handler, script)
+
     def test_a_suspension_is_neither_an_outcome_nor_a_cancel_and_releases_locks(self):
         trail, permit = [], asyncio.Semaphore(1)
 
@@ -1836,8 +1879,8 @@ class AsyncStepTest(StepCase):
         combinators = {
             "gather": lambda *calls: asyncio.gather(*calls, return_exceptions=True),
             "wait": lambda *calls: asyncio.wait(map(asyncio.create_task, calls)),
+            "group": in_group,
         }
-        combinators["group"] = in_group
 
         async def handler(payload, context):
             async def wait(name):
@@ -1961,8 +2004,8 @@ class AsyncStepTest(StepCase):
         forms = {
             "wait_for": lambda call: asyncio.wait_for(call, DEADLINE),
             "wait": in_wait,
+            "timeout": in_timeout,
         }
-        forms["timeout"] = in_timeout
 
         async def handler(payload, context):
             if payload == "inside":

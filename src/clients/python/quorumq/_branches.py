@@ -10,6 +10,7 @@ import gc
 import inspect
 import threading
 from collections.abc import Collection, Iterable, Iterator
+from traceback import walk_stack
 from types import CoroutineType, MethodType
 from typing import Any, Protocol, TypeAlias
 
@@ -43,6 +44,10 @@ class Branches(Protocol):
     def are_gathered(self) -> bool:
         """Whether a `gather` that has raised has left a branch running."""
 
+    @property
+    def is_group_aborting(self) -> bool:
+        """Whether a TaskGroup is canceling its tasks."""
+
     def note(self, call: Call) -> None:
         """Called when the handler waits for a step."""
 
@@ -63,6 +68,7 @@ class Threads:
     is_async = False
     are_racing = False
     are_gathered = False
+    is_group_aborting = False
 
     def __init__(self, root: int) -> None:
         self.root = root
@@ -150,6 +156,15 @@ class Tasks:
         )
         outers = (inspect.getclosurevars(one).nonlocals.get("outer") for one in gathers)
         return any(one is None or one.done() for one in outers)
+
+    @property
+    def is_group_aborting(self) -> bool:
+        tasks = [asyncio.current_task(), *self._tasks()]
+        callbacks = (one for task in tasks for one, _ in getattr(task, "_callbacks", None) or ())
+        values = [getattr(one, "__self__", None) for one in callbacks]
+        values += (one for frame, _ in walk_stack(None) for one in frame.f_locals.values())
+        groups = (one for one in values if issubclass(type(one), asyncio.TaskGroup))
+        return any(getattr(one, "_aborting", False) for one in groups)
 
     def _tasks(self) -> list[asyncio.Task[Any]]:
         return [one for one in asyncio.all_tasks() if self._owns(one.get_context())]

@@ -413,6 +413,9 @@ class StepCalls:
         try:
             await asyncio.wait([job])
         except asyncio.CancelledError:
+            if seconds := self.execution.seconds_to_finish(attempt):
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([job], timeout=seconds)
             if attempt.signal.reason == "canceled":
                 job.cancel()
             attempt.signal.abort("closed")

@@ -285,6 +285,15 @@ class StepExecution:
             self._store(attempt.call, item)
         self.changed()
 
+    def seconds_to_finish(self, attempt: StepAttempt) -> float:
+        """How long a function continues after its caller was canceled.
+
+        If the cause is a failure, a compensation may follow, and must not overtake the function.
+        """
+        if attempt.signal.reason or self.state.signal.reason or self.closed_with:
+            return 0
+        return _EXCLUSIVE_SECONDS if self.follows_failure or self.branches.is_group_aborting else 0
+
     def forget(self, call: Call) -> None:
         """The caller was canceled. A wait then leaves its signal to the next one."""
         if not call.has_handle:
