@@ -22,7 +22,10 @@ export interface StepContext {
   readonly idempotencyKey: string;
   /** The number of this attempt of the step, starting at 1. */
   readonly attempt: number;
-  /** Aborted when the attempt exceeds its time limit, the task is canceled, or its worker loses it. */
+  /**
+   * Aborted when the attempt exceeds its time limit, or its worker loses the task. After a cancel, or a
+   * failure of the handler in another branch, the step first gets 10 s to finish.
+   */
   readonly abortSignal: AbortSignal;
   /** Like `context.output`, for this step even while others are running. */
   readonly output: (text: string) => void;

@@ -54,7 +54,7 @@ export class Call {
   step: StoredStep | undefined;
   /** Whether its function or its request is in progress. */
   isBusy = false;
-  /** When that began, in real monotonic ms. */
+  /** When that began, or its task began to end, in real monotonic ms. */
   busySinceMs = 0;
   /** Whether it is a cleanup step that follows a failure, or belongs to a loop that does. */
   isCompensation = false;

@@ -80,6 +80,8 @@ export interface Work {
   readonly isCleanup: boolean;
   /** When its time is up, in monotonic ms. */
   readonly endsMs: number;
+  /** Why it was aborted, or null. */
+  readonly reason: QuorumQError | null;
   abort(reason: QuorumQError): void;
   output(text: string): void;
 }
@@ -141,7 +143,7 @@ export class StepExecution implements StepListener {
   private departure: Departure | null = null;
   /** Why every call is rejected: the task was canceled without a cleanup. */
   private revocation: QuorumQError | null = null;
-  private endingReason: Error | null = null;
+  private endingReason: QuorumQError | null = null;
   /** The loops whose states cannot be stored, until the task fails with an error or the loop throws it. */
   private readonly loopErrors = new Map<StepPromise, FailTask>();
   /** The last attempt that has failed under this lease. */
@@ -330,6 +332,7 @@ export class StepExecution implements StepListener {
   untrack(work: Work): void {
     const last = this.work.pop() as Work;
     if (last !== work) this.work[this.work.indexOf(work)] = last;
+    if (this.hasSeenEnding) this.announceEnding();
     this.limitTime();
     this.changed();
   }
@@ -434,7 +437,10 @@ export class StepExecution implements StepListener {
   async probeBranches(): Promise<boolean> {
     this.phase = "probing";
     this.limitTime();
-    for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
+    if (this.hasAbortableWork) {
+      this.abortLater();
+      await this.until(() => !this.hasAbortableWork);
+    }
     const compensates = () => this.some((call) => call.spec.isCleanup && !call.hasOutcome);
     const isRunning = (call: Call) => call.isBusy && (call.isAwaited || call.spec.isCleanup);
     const isOpen = (call: Call) => isRunning(call) || call.isAwaited || call.isDeliverable;
@@ -755,34 +761,46 @@ export class StepExecution implements StepListener {
     for (const call of this.calls) if (!call.isBusy) this.learn(call);
     if (wasEnding || log.ending === null) return;
     const hasSteps = log.used.size > 0 || log.ending.hasSteps || log.hasWork;
-    if (log.ending.interruptedBefore === undefined || !hasSteps) this.abortWork(!isWhole);
-    else this.abortLater();
-  }
-
-  private abortWork(includesHandler: boolean): void {
-    const reason = this.reasonOfEnding();
-    for (const work of this.work) if (!work.isCleanup) work.abort(reason as QuorumQError);
+    const mayRepeat = log.ending.interruptedBefore !== undefined && hasSteps;
+    if (mayRepeat || this.hasAbortableWork) this.abortLater();
     // An earlier abort could keep a replay from reaching the steps that it must undo.
-    if (includesHandler && this.log.isReplayed) this.announceEnding();
+    if (!mayRepeat && !isWhole && log.isReplayed) this.announceEnding();
   }
 
-  /** An interrupted step that was aborted at once could not report what it has done before. */
+  private get hasAbortableWork(): boolean {
+    return this.work.some((work) => !work.isCleanup && work.reason === null);
+  }
+
+  /** A step that was aborted at once could not report what it has done, and might take effect after its refund. */
   private abortLater(): void {
+    // A compensation waits for that, however long the step has run.
+    for (const call of this.calls) call.busySinceMs = realClock.monotonicMs();
     this.abortTimer?.cancel();
-    this.abortTimer = realTimers.after(constants.clientStepRepeatMs, () => this.abortWork(true));
+    this.abortTimer = realTimers.after(constants.clientStepCancelGraceMs, () => {
+      this.abortWork();
+      if (this.hasSeenEnding || (this.log.ending !== null && this.log.isReplayed))
+        this.announceEnding();
+      this.changed();
+    });
     this.abortTimer.unref?.();
   }
 
-  private reasonOfEnding(): Error {
+  private abortWork(): void {
+    const reason = this.log.ending === null ? this.probeReason() : this.reasonOfEnding();
+    for (const work of this.work) if (!work.isCleanup) work.abort(reason);
+  }
+
+  private reasonOfEnding(): QuorumQError {
     const { state, error = "" } = this.log.ending ?? { state: "canceled" };
     const text = state === "canceled" ? "the task was canceled" : `the task has failed: ${error}`;
     this.endingReason ??= markStepError(new QuorumQError("canceled", text), noStep);
     return this.endingReason;
   }
 
+  /** A running step may use the handler's signal, which therefore waits for its end or its abort. */
   private announceEnding(): Error {
     const reason = this.reasonOfEnding();
-    if (!this.hasSeenEnding) this.link.abortHandler(reason as QuorumQError);
+    if (!this.hasAbortableWork) this.link.abortHandler(reason);
     this.hasSeenEnding = true;
     return reason;
   }
@@ -1063,8 +1081,7 @@ export class StepExecution implements StepListener {
   /** Fails the task without its handler, once no step is running. A retry continues where it has stopped. */
   private async failWith(error = "", name?: string): Promise<void> {
     if (this.some((call) => call.isBusy)) {
-      if (this.holdsFor(constants.clientStepDrainMs)) return;
-      for (const work of this.work) if (!work.isCleanup) work.abort(this.probeReason());
+      if (!this.holdsFor(constants.clientStepCancelGraceMs)) this.abortWork();
       return;
     }
     await this.link.send("finish", fieldsOf({ name, outcome: name ? "failed" : "threw" }));
@@ -1403,6 +1420,7 @@ export class StepExecution implements StepListener {
 
   /** Ends an execution whose handler has ended, or that has been replaced by another. */
   dispose(): void {
+    if (this.abortTimer !== null) this.abortWork();
     this.forget(() => true);
     this.dropBranches("");
     this.isDisposed = true;

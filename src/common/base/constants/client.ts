@@ -238,8 +238,11 @@ export const clientConstants = {
   clientStepDrainMs: 5_000,
   /** The same for work that the next attempt would repeat. It may be waiting for the branch that has failed. */
   clientStepWorkDrainMs: 300_000,
-  /** How long an interrupted step may run again after a cancel, before it is aborted. */
-  clientStepRepeatMs: 10_000,
+  /**
+   * How long a step may run after a cancel or the failure of another branch, before it is aborted. An abort
+   * closes a connection, but does not stop the remote service, so a refund could overtake its charge.
+   */
+  clientStepCancelGraceMs: 10_000,
   /** For how long a running compensation keeps work from beginning, and the reverse. */
   clientStepExclusiveMs: 30_000,
   /** How long a task is postponed if the server cannot accept a step, such as a child beyond a quota. */

@@ -12,7 +12,7 @@ import {
 } from "../../../../../src/clients/typescript/index.ts";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { createTestServer, runHandler } from "../../../../../src/testing/index.ts";
-import { gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
+import { gate, itemError, realWork, type Setup, shorten, startTask } from "./harness.ts";
 
 const decline = () => Promise.reject(new FailTask("no"));
 const down = () => Promise.reject(new Error("down"));
@@ -134,9 +134,7 @@ describe("a branch that works outside steps before its compensation", () => {
 
     for (const method of ["cleanup.run", "run"])
       test(`is reported if it calls ${method} when the task is already ${state}`, async (t) => {
-        const { clientStepExclusiveMs } = constants;
-        Object.assign(constants, { clientStepExclusiveMs: 100 });
-        t.after(() => Object.assign(constants, { clientStepExclusiveMs }));
+        shorten(t, "clientStepExclusiveMs");
         const { open, opened } = gate();
         const work = ({ step }: HandlerContext) =>
           opened.then(() => method === "run" && step.run("ship", () => null));
@@ -319,9 +317,7 @@ describe("a compensation around branches", () => {
   });
 
   test("does not wait for ever for a step that needs it", async (t) => {
-    const { clientStepExclusiveMs } = constants;
-    Object.assign(constants, { clientStepExclusiveMs: 100 });
-    t.after(() => Object.assign(constants, { clientStepExclusiveMs }));
+    shorten(t, "clientStepExclusiveMs");
     const lock = gate();
     const { handle } = await startTask(t, ({ step }) =>
       Promise.all([

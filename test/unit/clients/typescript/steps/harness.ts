@@ -14,6 +14,7 @@ import {
   type TestServerLink,
   testServerEffects,
 } from "../../../../../src/clients/typescript/system.ts";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { createTestServer } from "../../../../../src/testing/index.ts";
 
 type Response = Awaited<ReturnType<TestServerLink["send"]>>;
@@ -95,6 +96,13 @@ export async function startTask<Result>(
   const handle = await server.client.tasks.enqueue(job, {});
   await worker.start();
   return { ...server, job, handle, worker, events, requests };
+}
+
+/** Sets one of the worker's real waits to 100 ms for a test. */
+export function shorten(t: TestContext, name: keyof typeof constants & `clientStep${string}Ms`) {
+  const before = constants[name];
+  t.after(() => Object.assign(constants, { [name]: before }));
+  Object.assign(constants, { [name]: 100 });
 }
 
 /** Takes real time, like a query. */

@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe, type TestContext, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import {
   defineTask,
   FailTask,
@@ -13,7 +14,9 @@ import {
   RetryTask,
   TaskFailedError,
 } from "../../../../../src/clients/typescript/index.ts";
-import { gate, itemError, realWork, startTask } from "./harness.ts";
+import { realClock } from "../../../../../src/clients/typescript/system.ts";
+import { constants } from "../../../../../src/common/base/constants/index.ts";
+import { gate, itemError, realWork, shorten, startTask } from "./harness.ts";
 
 /** Records side effects. A call throws if its name is in `outages`, for as many calls as that says. */
 function services(outages: Record<string, number> = {}) {
@@ -328,10 +331,145 @@ describe("retries", () => {
   });
 });
 
+describe("a running step whose task ends", () => {
+  type Work = (abortSignal: AbortSignal, noticed: Promise<void>) => Promise<unknown>;
+
+  /** Ends the task during the work. `noticed` resolves once another branch has learned of that. */
+  async function effectsOf(t: TestContext, cause: string, owner: string, work: Work) {
+    shorten(t, "clientStepDrainMs");
+    const { effects, call } = services();
+    const [running, noticed] = [gate(), gate()];
+    const { drain, handle } = await startTask(t, (context) => {
+      const { step } = context;
+      const pay = async () => {
+        try {
+          await step.run("charge", (own) => {
+            running.open();
+            const { abortSignal } = owner === "step" ? own : context;
+            return work(abortSignal, noticed.opened).then(call("charge"));
+          });
+          await step.waitFor("approval");
+        } finally {
+          await step.cleanup.run("refund", call("refund"));
+        }
+      };
+      const fail = () => running.opened.then(() => Promise.reject(new FailTask("no stock")));
+      return Promise.all([
+        pay(),
+        step.waitFor("never").finally(noticed.open),
+        cause === "failed" && step.run("reserve", fail),
+      ]);
+    });
+    await running.opened;
+    if (cause === "canceled") await handle.cancel();
+    await drain();
+    assert.equal((await handle.get()).state, cause);
+    return effects;
+  }
+
+  for (const [cause, owner] of [
+    ["canceled", "step"],
+    ["canceled", "handler"],
+    ["failed", "step"],
+  ] as const) {
+    test(`as ${cause} finishes before its refund, although it uses the ${owner}'s signal`, async (t) => {
+      const effects = await effectsOf(t, cause, owner, async (abortSignal, noticed) => {
+        await noticed.then(realWork);
+        abortSignal.throwIfAborted();
+      });
+      assert.deepEqual(effects, ["charge", "refund"]);
+    });
+
+    test(`as ${cause} is aborted through the ${owner}'s signal after a grace period`, async (t) => {
+      shorten(t, "clientStepCancelGraceMs");
+      const effects = await effectsOf(t, cause, owner, async (abortSignal) => {
+        await once(abortSignal, "abort");
+        abortSignal.throwIfAborted();
+      });
+      assert.deepEqual(effects, ["refund"]);
+    });
+  }
+
+  test("precedes a refund around its branch, however long it has run", async (t) => {
+    const { effects, call } = services();
+    const [running, noticed] = [gate(), gate()];
+    const { drain, handle } = await startTask(t, async ({ step }) => {
+      const charge = step.run("charge", () => {
+        running.open();
+        return noticed.opened.then(realWork).then(call("charge"));
+      });
+      await Promise.all([charge, step.waitFor("never")]).catch(() => {
+        noticed.open();
+        return step.cleanup.run("refund", call("refund"));
+      });
+    });
+    await running.opened;
+    const { monotonicMs } = realClock;
+    t.mock.method(realClock, "monotonicMs", () => monotonicMs() + 3_600_000);
+    await handle.cancel();
+    await drain();
+    assert.deepEqual(effects, ["charge", "refund"]);
+  });
+
+  test("does not delay the abort of its handler beyond its own end", async (t) => {
+    const [running, noticed] = [gate(), gate()];
+    let isAborted = false;
+    const { drain, handle } = await startTask(t, async ({ step, abortSignal }) => {
+      const charge = step.run("charge", () => {
+        running.open();
+        return noticed.opened;
+      });
+      await Promise.allSettled([charge, step.waitFor("never").finally(noticed.open)]);
+      isAborted = abortSignal.aborted;
+    });
+    await running.opened;
+    await handle.cancel();
+    await drain();
+    assert.ok(isAborted);
+  });
+
+  test("finishes before onFailure, although it has lost a race", async (t) => {
+    shorten(t, "clientStepDrainMs");
+    shorten(t, "clientStepLeadMs");
+    const { effects, call } = services();
+    const noticed = gate();
+    const handler = async ({ step }: HandlerContext) => {
+      step.waitFor("never").then(noticed.open, noticed.open);
+      const charge = step.run("charge", async ({ abortSignal }) => {
+        await noticed.opened.then(() => setTimeout(5 * constants.clientStepLeadMs));
+        abortSignal.throwIfAborted();
+        effects.push("charge");
+      });
+      await Promise.race([charge, step.run("deadline", realWork)]);
+      throw new FailTask("too slow");
+    };
+    const { handle } = await startTask(t, handler, { config: { onFailure: call("refund") } });
+    await assert.rejects(handle.result(), { state: "failed" });
+    assert.deepEqual(effects, ["charge", "refund"]);
+  });
+
+  test("is aborted if the task completes in spite of a cancel, and without it", async (t) => {
+    const signals: AbortSignal[] = [];
+    const { handle } = await startTask(t, async ({ step, client, task }) => {
+      const slow = step.run("slow", ({ abortSignal }) => {
+        signals.push(abortSignal);
+        return once(abortSignal, "abort");
+      });
+      await Promise.race([
+        slow,
+        step.run("fast", () => client.tasks.cancel(task.id).then(() => 1)),
+      ]);
+    });
+    await handle.result();
+    assert.ok(signals[0]?.aborted);
+  });
+});
+
 describe("a cancel", () => {
   /** Temporal's cleanup in a scope that cannot be canceled. */
   for (const during of ["sleep", "step", "backoff", "child"]) {
     test(`during a ${during} runs the cleanup, and no other step`, async (t) => {
+      shorten(t, "clientStepCancelGraceMs");
       const { effects, call } = services({ build: during === "backoff" ? always : 0, return: 1 });
       const running = gate();
       const { advance, drain, handle, events, client } = await startTask(t, async ({ step }) => {

@@ -205,7 +205,7 @@ describe("steps", () => {
       Promise.all([
         step.run("watch", ({ abortSignal }) => once(abortSignal, "abort").then(() => 1)),
         step.run("ship", () => {
-          lateMs = constants.clientStepDrainMs;
+          lateMs = constants.clientStepCancelGraceMs;
           return new WeakMap();
         }),
       ]),
