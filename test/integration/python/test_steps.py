@@ -1868,6 +1868,64 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_task_group_fails_its_task_with_the_exception_in_it(self):
+        async def fail(error):
+            raise error
+
+        async def in_group(*errors):
+            async with asyncio.TaskGroup() as group:
+                for error in errors:
+                    group.create_task(fail(error))
+
+        async def handler(payload, context):
+            if payload == "final":
+                await in_group(FailTask("card declined"))
+            elif payload == "several":
+                await in_group(ConnectionError("gateway down"), KeyError("sku"))
+            await context.step.run("charge", lambda: in_group(ConnectionError("gateway down")))
+
+        def script():
+            final = self.enqueue("final", max_attempts=3, backoff_seconds=3600)
+            self.failure_of(final)
+            self.assertEqual((final.get().error, final.get().attempts), ("card declined", 1))
+            for form in ["several", "step"]:
+                handle = self.enqueue(form, max_attempts=1)
+                exception = self.failure_of(handle).exception
+                self.assertEqual(handle.get().error, "ConnectionError: gateway down", form)
+                self.assertEqual(exception.type, "ConnectionError", form)
+                self.assertEqual("KeyError" in exception.stack, form == "several")
+
+        self.run_with(handler, script)
+
+    def test_a_refund_after_a_cancel_follows_a_charge_however_long_that_has_run(self):
+        trail, executions = [], []
+
+        async def handler(payload, context):
+            step, was_refused = context.step, asyncio.Event()
+
+            async def charge():
+                executions.append(step._calls.execution)
+                await was_refused.wait()
+                await asyncio.sleep(0.3)
+                trail.append("charge")
+
+            try:
+                await asyncio.gather(step.run("charge", charge), step.wait_for("never"))
+            except QuorumQError:
+                was_refused.set()
+                await step.cleanup.run("refund", lambda: trail.append("refund"))
+
+        def script():
+            handle = self.enqueue("order")
+            until(lambda: executions)
+            for call in list(executions[0]._calls):
+                call.busy_since -= 3600
+            handle.cancel()
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+            self.assertEqual(trail, ["charge", "refund"])
+
+        self.run_with(handler, script)
+
     def test_a_suspension_is_neither_an_outcome_nor_a_cancel_and_releases_locks(self):
         trail, permit = [], asyncio.Semaphore(1)
 

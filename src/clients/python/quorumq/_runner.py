@@ -31,6 +31,7 @@ from ._records import Task, data_of
 from ._schema import hides_values
 from ._settlement import ABANDON, Settlement, completion, failure
 from ._step_calls import StepCalls
+from ._step_errors import members_in, own_origin
 from ._step_execution import StepExecution
 from ._steps import AsyncSteps, Steps
 
@@ -169,7 +170,9 @@ class Execution:
             if isinstance(error, KeyboardInterrupt) and _is_interruptible():
                 self.done.set_result(failure(error))
                 raise
-            outcome = error
+            # A TaskGroup wraps even a single exception, which may be a FailTask.
+            first, *others = members_in(error)
+            outcome = error if others or own_origin(error) else first
         # From now on, the execution of the steps ends what is awaited here.
         self.state.signal.on_abort = None
         await self._conclude(outcome)

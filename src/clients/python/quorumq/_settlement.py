@@ -12,7 +12,7 @@ from ._context import printable
 from ._errors import FailTask, PostponeTask, RetryTask
 from ._records import Json
 from ._schema import schema_of_value
-from ._step_errors import error_data_of, own_origin
+from ._step_errors import error_data_of, members_in, own_origin
 
 # Within what the server stores, in bytes of UTF-8.
 _TEXT_BYTES = 1024
@@ -46,7 +46,10 @@ def completion(result: Any) -> Settlement:
 def failure(error: BaseException, *, is_final: bool = False) -> Settlement:
     exception = _describe(error, _STACK_BYTES)
     exception["causes"] = [_describe(one, _CAUSE_STACK_BYTES) for one in _causes(error)]
-    name, message = type(error).__name__, " ".join(exception["message"].split())
+    # The message of a group does not say what has failed. Its stack shows all its members.
+    if (first := members_in(error)[0]) is not error:
+        exception |= _describe(first, _STACK_BYTES) | {"stack": exception["stack"]}
+    name, message = type(first).__name__, " ".join(exception["message"].split())
     is_deliberate = isinstance(error, FailTask | RetryTask | PostponeTask)
     text = (message if is_deliberate else f"{name}: {message}") if message else name
     if isinstance(error, PostponeTask):

@@ -86,6 +86,11 @@ def own_error_in(error: BaseException) -> BaseException | None:
     return next((own for own in map(own_error_in, _members_of(error)) if own is not None), None)
 
 
+def members_in(error: BaseException) -> list[BaseException]:
+    """Returns the exceptions in a group and its subgroups, or else the error itself."""
+    return [inner for member in _members_of(error) for inner in members_in(member)] or [error]
+
+
 def _is_group(kind: type) -> bool:
     return issubclass(kind, BaseExceptionGroup)
 

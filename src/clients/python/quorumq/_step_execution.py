@@ -465,9 +465,7 @@ class StepExecution:
 
         self._phase = "probing"
         self._limit_time()
-        for call, attempt in self._attempts.items():
-            if not call.is_cleanup:
-                attempt.signal.abort("canceled")
+        self._abort_work(includes_handler=False)
         await self.until(
             lambda: (compensates() and not self._attempts) or self._are_branches_quiet()
         )
@@ -1259,8 +1257,10 @@ class StepExecution:
     def _abort_work(self, *, includes_handler: bool) -> None:
         self._abort_at = math.inf
         for call, attempt in self._attempts.items():
-            if not call.is_cleanup:
+            if not call.is_cleanup and attempt.signal.reason is None:
                 attempt.signal.abort("canceled")
+                # A compensation waits for its end, however long it has run.
+                call.busy_since = time.monotonic()
         # An earlier abort could keep a replay from reaching the steps that it must undo.
         if includes_handler and self.log.is_replayed and self._phase == "open":
             self._announce_ending()
