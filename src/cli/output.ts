@@ -163,7 +163,9 @@ function describe(error: unknown): { code: string; text: string; exitCode: numbe
     return { code: error.code, text: error.message, exitCode: error.exitCode };
   }
   if (error instanceof QuorumQError) {
-    return { code: error.code, text: error.message, exitCode: exitCodeOfCode(error.code) };
+    const isUntrusted = /self-signed certificate|unable to (get|verify) .*certificate/u;
+    const advice = isUntrusted.test(error.message) ? "; pass the server's CA with --tls-ca" : "";
+    return { code: error.code, text: error.message + advice, exitCode: exitCodeOfCode(error.code) };
   }
   const expected = environmentError(error);
   if (expected !== null) return describe(expected);

@@ -134,6 +134,9 @@ describe("the examples in src/docs", () => {
       const { code, stderr } = await runQuorumq(args, env);
       assert.equal(code, 0, stderr);
     }
+    const url = `${nodes[0]?.url}`.replace("http:", "https:");
+    const untrusted = await runQuorumq(["status", "--url", url, "--timeout", "2s"]);
+    assert.match(untrusted.stderr, /certificate.*; pass the server's CA with --tls-ca/u);
   });
 
   test("one instance of an application is elected, and resources are divided among owners", async () => {

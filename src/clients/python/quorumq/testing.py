@@ -38,7 +38,7 @@ class ServerProcess:
         if not command:
             found = shutil.which("quorumq", path="node_modules/.bin") or shutil.which("quorumq")
             if found is None:
-                raise FileNotFoundError("no command quorumq: run `npm install quorumq-server`")
+                raise FileNotFoundError("no command quorumq: install the package quorumq-server")
             command = [found]
         pipe = subprocess.PIPE
         self._process = subprocess.Popen([*command, "serve-test"], stdin=pipe, stdout=pipe)
