@@ -1882,12 +1882,15 @@ class AsyncStepTest(StepCase):
                 await in_group(FailTask("card declined"))
             elif payload == "several":
                 await in_group(ConnectionError("gateway down"), KeyError("sku"))
-            await context.step.run("charge", lambda: in_group(ConnectionError("gateway down")))
+            error = ConnectionError("gateway down") if payload == "step" else FailTask("declined")
+            async with asyncio.TaskGroup() as group:
+                group.create_task(context.step.run("charge", lambda: in_group(error)))
 
         def script():
-            final = self.enqueue("final", max_attempts=3, backoff_seconds=3600)
-            self.failure_of(final)
-            self.assertEqual((final.get().error, final.get().attempts), ("card declined", 1))
+            for form in ["final", "final step"]:
+                final = self.enqueue(form, max_attempts=3, backoff_seconds=3600)
+                self.failure_of(final)
+                self.assertRegex(final.get().error, "declined$")
             for form in ["several", "step"]:
                 handle = self.enqueue(form, max_attempts=1)
                 exception = self.failure_of(handle).exception

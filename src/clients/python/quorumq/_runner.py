@@ -31,7 +31,7 @@ from ._records import Task, data_of
 from ._schema import hides_values
 from ._settlement import ABANDON, Settlement, completion, failure
 from ._step_calls import StepCalls
-from ._step_errors import members_in, own_origin
+from ._step_errors import unwrapped
 from ._step_execution import StepExecution
 from ._steps import AsyncSteps, Steps
 
@@ -170,9 +170,7 @@ class Execution:
             if isinstance(error, KeyboardInterrupt) and _is_interruptible():
                 self.done.set_result(failure(error))
                 raise
-            # A TaskGroup wraps even a single exception, which may be a FailTask.
-            first, *others = members_in(error)
-            outcome = error if others or own_origin(error) else first
+            outcome = unwrapped(error)
         # From now on, the execution of the steps ends what is awaited here.
         self.state.signal.on_abort = None
         await self._conclude(outcome)

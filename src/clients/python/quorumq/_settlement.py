@@ -12,7 +12,7 @@ from ._context import printable
 from ._errors import FailTask, PostponeTask, RetryTask
 from ._records import Json
 from ._schema import schema_of_value
-from ._step_errors import error_data_of, members_in, own_origin
+from ._step_errors import error_data_of, members_in, own_origin, unwrapped
 
 # Within what the server stores, in bytes of UTF-8.
 _TEXT_BYTES = 1024
@@ -70,14 +70,15 @@ def failure(error: BaseException, *, is_final: bool = False) -> Settlement:
     return Settlement("nack", fields, error)
 
 
-def fields_of_failed_step(error: BaseException) -> Json:
+def fields_of_failed_step(raised: BaseException) -> Json:
     """Returns the fields of the operation `fail`. An exception means for a step what it does for
     a task."""
+    error = unwrapped(raised)
     given = failure(error).fields
     names = ("error", "exception", "delaySeconds", "postpone")
     fields = {name: given[name] for name in names if given.get(name) is not None}
     with suppress(Exception):  # The message then stands for the exception.
-        fields["errorData"] = error_data_of(error)
+        fields["errorData"] = error_data_of(raised)
     if isinstance(error, FailTask):
         fields["maxAttempts"] = 1
     if isinstance(error, PostponeTask):

@@ -91,6 +91,13 @@ def members_in(error: BaseException) -> list[BaseException]:
     return [inner for member in _members_of(error) for inner in members_in(member)] or [error]
 
 
+def unwrapped(error: BaseException) -> BaseException:
+    """A TaskGroup wraps even a single exception, which may be a FailTask. That of a step stays in
+    its group, which may have its origin."""
+    first, *others = members_in(error)
+    return error if others or origin_of(error) else first
+
+
 def _is_group(kind: type) -> bool:
     return issubclass(kind, BaseExceptionGroup)
 

@@ -23,8 +23,8 @@ export interface StepContext {
   /** The number of this attempt of the step, starting at 1. */
   readonly attempt: number;
   /**
-   * Aborted when the attempt exceeds its time limit, or its worker loses the task. After a cancel, or a
-   * failure of the handler in another branch, the step first gets 10 s to finish.
+   * Aborted when the attempt exceeds its time limit, or its worker loses the task. After a cancel without
+   * `force`, the step first gets 10 s to finish, and 15 s after a failure of the handler in another branch.
    */
   readonly abortSignal: AbortSignal;
   /** Like `context.output`, for this step even while others are running. */

@@ -77,6 +77,7 @@ export interface BranchScope {
 
 /** The function of a step that is running. */
 export interface Work {
+  readonly call: Call;
   readonly isCleanup: boolean;
   /** When its time is up, in monotonic ms. */
   readonly endsMs: number;
@@ -775,19 +776,22 @@ export class StepExecution implements StepListener {
   private abortLater(): void {
     // A compensation waits for that, however long the step has run.
     for (const call of this.calls) call.busySinceMs = realClock.monotonicMs();
+    this.abortWork(this.isForgotten);
     this.abortTimer?.cancel();
     this.abortTimer = realTimers.after(constants.clientStepCancelGraceMs, () => {
+      this.hasSeenEnding ||= this.log.ending !== null && this.log.isReplayed;
       this.abortWork();
-      if (this.hasSeenEnding || (this.log.ending !== null && this.log.isReplayed))
-        this.announceEnding();
       this.changed();
     });
-    this.abortTimer.unref?.();
   }
 
-  private abortWork(): void {
+  /** No compensation waits for such a step, and its outcome is not stored. */
+  private readonly isForgotten = ({ call }: Work) => !this.calls.has(call);
+
+  private abortWork(test = (_: Work) => true): void {
     const reason = this.log.ending === null ? this.probeReason() : this.reasonOfEnding();
-    for (const work of this.work) if (!work.isCleanup) work.abort(reason);
+    for (const work of this.work) if (!work.isCleanup && test(work)) work.abort(reason);
+    if (this.hasSeenEnding) this.announceEnding();
   }
 
   private reasonOfEnding(): QuorumQError {
@@ -915,6 +919,7 @@ export class StepExecution implements StepListener {
       this.calls.delete(call);
       if (call.spec.promise !== null && call.isAwaited) this.strand(call.spec.promise);
     }
+    if (this.abortTimer !== null) this.abortWork(this.isForgotten);
   }
 
   /** See `StepLink.strand`. */
@@ -1420,7 +1425,6 @@ export class StepExecution implements StepListener {
 
   /** Ends an execution whose handler has ended, or that has been replaced by another. */
   dispose(): void {
-    if (this.abortTimer !== null) this.abortWork();
     this.forget(() => true);
     this.dropBranches("");
     this.isDisposed = true;

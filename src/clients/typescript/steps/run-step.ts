@@ -12,6 +12,7 @@ import { callAsStep } from "./nesting.ts";
 import { type AttemptRules, failureFieldsOf, stepValueJson } from "./outcome-fields.ts";
 
 class Attempt implements Work {
+  readonly call: Call;
   readonly isCleanup: boolean;
   readonly endsMs: number;
   readonly context: StepContext;
@@ -26,8 +27,10 @@ class Attempt implements Work {
   #controller: AbortController | null = null;
   #output: "none" | "open" | "ended" = "none";
 
-  constructor({ link, log }: StepExecution, { spec, step }: Call, seconds = 0) {
+  constructor({ link, log }: StepExecution, call: Call, seconds = 0) {
+    const { spec, step } = call;
     const { taskId, effects } = link;
+    this.call = call;
     this.#link = link;
     this.#name = spec.name;
     this.#effects = effects;

@@ -450,18 +450,35 @@ describe("a running step whose task ends", () => {
 
   test("is aborted if the task completes in spite of a cancel, and without it", async (t) => {
     const signals: AbortSignal[] = [];
-    const { handle } = await startTask(t, async ({ step, client, task }) => {
-      const slow = step.run("slow", ({ abortSignal }) => {
-        signals.push(abortSignal);
-        return once(abortSignal, "abort");
+    const { handle } = await startTask(t, async ({ step, client, task, abortSignal }) => {
+      const slow = step.run("slow", (own) => {
+        signals.push(own.abortSignal, abortSignal);
+        return once(own.abortSignal, "abort");
       });
-      await Promise.race([
-        slow,
-        step.run("fast", () => client.tasks.cancel(task.id).then(() => 1)),
-      ]);
+      const cancel = () => client.tasks.cancel(task.id).then(() => 1);
+      await Promise.race([slow, step.run("fast", cancel)]);
     });
     await handle.result();
-    assert.ok(signals[0]?.aborted);
+    assert.deepEqual([signals[0]?.aborted, signals[1]?.aborted], [true, true]);
+  });
+
+  test("is aborted before the refund if the round of its loop is over", async (t) => {
+    const signals: AbortSignal[] = [];
+    const { handle, client } = await startTask(t, async ({ step, client, task }) => {
+      await step.loop("try", 0, async (_, { step, done }) => {
+        const charge = step.run("charge", ({ abortSignal }) => {
+          signals.push(abortSignal);
+          return once(abortSignal, "abort");
+        });
+        return done(await Promise.race([charge, step.run("deadline", realWork)]).then(() => 1));
+      });
+      await step.run("cancel", () => client.tasks.cancel(task.id).then(() => 1));
+      await step
+        .waitFor("never")
+        .finally(() => step.cleanup.run("refund", () => signals[0]?.aborted));
+    });
+    await assert.rejects(handle.result(), { state: "canceled" });
+    assert.equal((await client.tasks.getStep(handle.id, "refund")).result, true);
   });
 });
 
