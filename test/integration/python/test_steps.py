@@ -64,6 +64,14 @@ def throw(error):
 
 
 class StepCase(Case):
+    def abandon_with(self, handle, *items):
+        """Stores these items like a worker that then fails."""
+        claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
+        token = {"leaseToken": claimed["leaseToken"]}
+        sent = [{"taskId": handle.id, **token, **one} for one in [{"op": "open"}, *items]]
+        self.client.request("POST", "/tasks/steps", {"items": sent})
+        self.client.request("POST", f"/tasks/{handle.id}/abandon", token)
+
     def enqueue(self, payload=1, **options):
         return self.client.tasks.enqueue(self.queue, payload, **options)
 
@@ -795,12 +803,7 @@ class InterruptedStepTest(StepCase):
 
     def cancel_after_charge(self, *items):
         handle = self.enqueue()
-        claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
-        token = {"leaseToken": claimed["leaseToken"]}
-        all_items = [{"op": "open"}, {"op": "save", "name": "charge"}, *items]
-        body = {"items": [{"taskId": handle.id, **token, **one} for one in all_items]}
-        self.client.request("POST", "/tasks/steps", body)
-        self.client.request("POST", f"/tasks/{handle.id}/abandon", token)
+        self.abandon_with(handle, {"op": "save", "name": "charge"}, *items)
         handle.cancel()
         return handle
 
@@ -1929,6 +1932,61 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def paying_in_a_group(self, trail, has_begun):
+        async def handler(payload, context):
+            step = context.step
+
+            async def charge():
+                has_begun.set()
+                while payload == "cancel" and context.abort_reason is None:
+                    await asyncio.sleep(0.01)
+                await asyncio.sleep(0.3)
+                trail.append("charge")
+
+            try:
+                async with asyncio.TaskGroup() as group:
+                    group.create_task(step.run("charge", charge))
+                    if payload == "cancel":
+                        group.create_task(step.wait_for("approval"))
+                    else:
+                        group.create_task(step.run("reserve", lambda: None))
+            except Exception:
+                refund = step.run if payload == "plain" else step.cleanup.run
+                await refund("refund", lambda: trail.append("refund"))
+                if payload != "cancel":
+                    await step.wait_for("end")
+
+        return handler
+
+    def test_a_task_group_lets_its_charge_finish_after_a_cancel(self):
+        trail, has_begun = [], threading.Event()
+
+        def script():
+            handle = self.enqueue("cancel")
+            has_begun.wait(DEADLINE)
+            handle.cancel()
+            self.assertEqual(self.failure_of(handle).state, "canceled")
+            self.assertEqual(trail, ["charge", "refund"])
+
+        self.run_with(self.paying_in_a_group(trail, has_begun), script)
+
+    def test_a_task_group_repeats_an_interrupted_charge_only_before_its_refund(self):
+        failed = {"op": "fail", "name": "reserve", "error": "no stock", "maxAttempts": 1}
+        due = {"op": "fail", "name": "charge", "error": "timeout", "delaySeconds": 0}
+        refund = {"op": "save", "name": "refund"}
+        for form, items, expected in [
+            ("cleanup", [failed], ["charge", "refund"]),
+            ("cleanup", [due, failed, {**refund, "cleanup": True}], []),
+            ("plain", [failed, refund], []),
+        ]:
+            self.queue, trail = new_queue(), []
+            handle = self.enqueue(form)
+            handle.signal("end")
+            self.abandon_with(handle, *items)
+            handler = self.paying_in_a_group(trail, threading.Event())
+            self.run_with(handler, lambda handle=handle: handle.result(DEADLINE))
+            self.assertEqual(trail, expected, form)
+
     def test_a_suspension_is_neither_an_outcome_nor_a_cancel_and_releases_locks(self):
         trail, permit = [], asyncio.Semaphore(1)
 
@@ -1997,7 +2055,10 @@ class AsyncStepTest(StepCase):
         def script():
             self.assertEqual((canceled("short").result(DEADLINE), trail), ("shipped", ["ship"]))
             with mock.patch.object(_step_calls, "_CANCEL_GRACE_SECONDS", 0.05):
-                self.assertEqual(self.failure_of(canceled("endless")).state, "canceled")
+                endless = canceled("endless")
+                self.assertEqual(self.failure_of(endless).state, "canceled")
+            log = self.client.request("GET", f"/tasks/{endless.id}/log")
+            self.assertIn("may still take effect", str(log))
             self.assertEqual(trail, ["ship", "refund"])
 
         self.run_with(handler, script)

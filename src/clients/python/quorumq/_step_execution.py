@@ -278,6 +278,8 @@ class StepExecution:
             return
         attempt.is_running = False
         del self._attempts[attempt.call]
+        if attempt.signal.reason == "canceled" and (item is None or item.operation == "fail"):
+            self._warn(f"the step {attempt.call.name!r} was aborted, and may still take effect")
         self._limit_time()
         if item is None:
             attempt.call.is_busy, self._has_lost_attempt = False, True
@@ -290,7 +292,8 @@ class StepExecution:
 
         If the cause is a failure, a compensation may follow, and must not overtake the function.
         """
-        if attempt.signal.reason or self.state.signal.reason or self.closed_with:
+        reasons = {attempt.signal.reason, self.state.signal.reason}
+        if reasons - {None, "canceled"} or self.closed_with:
             return 0
         return _EXCLUSIVE_SECONDS if self.follows_failure or self.branches.is_group_aborting else 0
 
@@ -769,8 +772,7 @@ class StepExecution:
         if self._phase == "ended":
             first = None
         due = self._in_turn([call for call in self._calls if call.is_due and self._may_begin(call)])
-        if first is not None and not first.is_new:
-            # That outcome may have made an earlier execution cancel the function.
+        if first is not None and self._may_have_canceled(first):
             due = [call for call in due if call.kind != "run"]
         if due:
             await self._begin(due)
@@ -778,6 +780,14 @@ class StepExecution:
             await self._rest()
         elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
+
+    def _may_have_canceled(self, call: Call) -> bool:
+        """Whether an outcome may have made an earlier execution cancel the functions beside it.
+
+        After a failure it lets them finish, so they were interrupted unless a step follows.
+        """
+        is_failure = (call.step or {}).get("state") in ("failed", "canceled")
+        return not call.is_new and not (is_failure and self.log.steps.keys() <= self.log.used)
 
     def _waits_for_branches(self, call: Call) -> bool:
         """The first outcome after a cancel waits for the calls that may have been interrupted."""
