@@ -149,6 +149,8 @@ export async function attemptStep(
     if (stored !== null) await stored.catch(() => undefined);
     const { reason, timeout } = attempt;
     if (reason !== null && timeout === null && execution.isInterrupted) return null;
+    if (reason?.code === "canceled")
+      link.warn(`the step "${name}" was aborted, and may still take effect`);
     const error = timeout ?? thrown;
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, rules);
     return { op: "fail", fields, error };

@@ -339,7 +339,7 @@ describe("a running step whose task ends", () => {
     shorten(t, "clientStepDrainMs");
     const { effects, call } = services();
     const [running, noticed] = [gate(), gate()];
-    const { drain, handle } = await startTask(t, (context) => {
+    const { drain, handle, client } = await startTask(t, (context) => {
       const { step } = context;
       const pay = async () => {
         try {
@@ -364,6 +364,8 @@ describe("a running step whose task ends", () => {
     if (cause === "canceled") await handle.cancel();
     await drain();
     assert.equal((await handle.get()).state, cause);
+    const { lines } = await client.tasks.getLog(handle.id);
+    assert.equal(JSON.stringify(lines).includes("was aborted"), !effects.includes("charge"));
     return effects;
   }
 
