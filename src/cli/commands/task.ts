@@ -243,7 +243,7 @@ async function runTaskErrors(session: CliSession, _: Args, flags: TaskFlags): Pr
   const rows = groups.map((group) => {
     const { fingerprint, queue, count, firstAt, lastAt, taskId, location = "" } = group;
     const step = group.step && `step "${group.step}"`;
-    const error = [step, group.type, group.message].filter(Boolean).join(": ");
+    const error = [step, group.type, group.message.split("\n")[0]].filter(Boolean).join(": ");
     return [fingerprint, queue, count, firstAt, lastAt, shortTaskId(taskId), error, location];
   });
   output.print({ groups, isExact, missingShards }, () =>

@@ -71,7 +71,8 @@ test("task get shows the class, message, stack and causes of each attempt", asyn
 });
 
 test("task errors groups the tasks, and a retry selects one group", async () => {
-  for (const exception of [typeError, typeError, typeError, rangeError]) {
+  const long = { ...rangeError, message: "too far\nsee the manual" };
+  for (const exception of [typeError, typeError, typeError, long]) {
     await run("enqueue grouped 1 --max-attempts 1");
     await nack("grouped", exception);
   }
@@ -79,6 +80,7 @@ test("task errors groups the tasks, and a retry selects one group", async () => 
   const [, fingerprint] =
     /^(\w+) +grouped +3 .* TypeError: no name .*mail\.js:7/mu.exec(table) ?? [];
   assert.ok(fingerprint, table);
+  assert.match(table, /RangeError: too far +go /u);
   const group = `--error-fingerprint ${fingerprint}`;
   assert.equal((await runJson<{ tasks: [] }>(`task list ${group}`)).tasks.length, 3);
   assert.equal(await run(`queue retry grouped ${group}`), "3 retried");
