@@ -6,6 +6,8 @@ import type { Clock } from "../base/effects.ts";
  * time.
  */
 const reuseFactor = 9;
+/** A rendering is also slow if the process was paused. Alerts must not see its values for minutes. */
+const reuseMsMax = 5_000;
 
 /**
  * Caches `render`. Anyone who can reach the port can request metrics at any rate, at 20 ms each.
@@ -19,7 +21,7 @@ export function shareRendering(clock: Clock, render: () => Promise<string>): () 
     untilMs = Number.POSITIVE_INFINITY;
     const rendering = render().finally(() => {
       const nowMs = clock.monotonicMs();
-      untilMs = nowMs + reuseFactor * (nowMs - fromMs);
+      untilMs = nowMs + Math.min(reuseFactor * (nowMs - fromMs), reuseMsMax);
     });
     last = rendering;
     return rendering;

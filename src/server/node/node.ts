@@ -519,7 +519,7 @@ export class QueueNode implements ManagedNode {
     if (grpc) registerStreamMetrics(metrics, grpc);
     if (!this.isPrimary) return void (await grpc?.listen());
     this.history = history;
-    history.schedule();
+    history.start();
     const isAlive = () => others?.areAlive ?? true;
     const parts = {
       ...ports,

@@ -4,11 +4,12 @@
  */
 
 import { constants } from "../../../common/base/constants/index.ts";
-import type { Effects, TimerHandle } from "../../../common/base/effects.ts";
+import type { Effects } from "../../../common/base/effects.ts";
 import { TopList } from "../../../common/base/top-queues.ts";
 import { systemTenant } from "../../../common/base/webhooks.ts";
 import type { QueueLoad } from "../../../engine/shard/queries/queue-loads.ts";
 import type { QueueActivity } from "../../../engine/shard/shard-port.ts";
+import { type Job, startPeriodicJob } from "../periodic-job.ts";
 import { ignoreQueueError } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { TenantTotals } from "./overview.ts";
@@ -40,8 +41,8 @@ const intervals = 360;
 /** The maximum numbers of sampled tenants and queues, which use about 600 KB together. */
 const maxTenants = 10;
 const maxQueues = 40;
-/** A pause lasts at least this many times as long as taking the sample before it. */
-const pauseFactor = 100;
+const timing = { busyMs: intervalMs, idleMs: intervalMs, maxPauseMs: 3 * intervalMs };
+const isIdle = () => false;
 
 interface Series {
   /** Column c of interval i is numbers[c × intervals + i]. NaN means no sample. */
@@ -85,16 +86,14 @@ export class LoadSampler {
   private interval = 0;
   /** Monotonic, because setting back the wall clock would cause a spike. */
   private lastMs = 0;
-  private timer: TimerHandle | null = null;
-  private isStopped = false;
+  private job: Job | null = null;
 
   constructor(deps: LoadSamplerDeps) {
     this.deps = deps;
   }
 
   stop(): void {
-    this.isStopped = true;
-    this.timer?.cancel();
+    void this.job?.stop();
   }
 
   /**
@@ -118,16 +117,10 @@ export class LoadSampler {
     return found;
   }
 
-  /** Takes a sample after `ms`, and then periodically. */
-  schedule(ms = intervalMs): void {
-    if (this.isStopped) return;
-    const { clock, timers } = this.deps;
-    this.timer = timers.after(ms, () => {
-      const fromMs = clock.monotonicMs();
-      const next = () =>
-        this.schedule(Math.max(intervalMs, pauseFactor * (clock.monotonicMs() - fromMs)));
-      this.sample().then(next, next);
-    });
+  /** Takes samples periodically. One that fails leaves a gap. */
+  start(): void {
+    const round = () => this.sample().then(isIdle, isIdle);
+    this.job = startPeriodicJob(this.deps, timing, round);
   }
 
   /** Takes one sample. */

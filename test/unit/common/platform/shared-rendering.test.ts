@@ -16,6 +16,17 @@ test("concurrent requests share one rendering, which expires after a while", asy
   assert.equal(await render(), "2");
 });
 
+test("a rendering that a pause has prolonged expires before the next scrape", async () => {
+  let nowMs = 0;
+  const render = shareRendering({ monotonicMs: () => nowMs, wallMs: () => nowMs }, async () => {
+    nowMs += 40_000;
+    return `${nowMs}`;
+  });
+  const first = await render();
+  nowMs += 10_000;
+  assert.notEqual(await render(), first);
+});
+
 test("an error is cached no longer than a result", async () => {
   let nowMs = 0;
   let fails = true;

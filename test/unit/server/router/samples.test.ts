@@ -66,6 +66,21 @@ test("a queue's rates cover the time since the previous sample", async () => {
   assert.deepEqual(history.read("other", null), []);
 });
 
+test("samples go on within half a minute after one that has stalled", async () => {
+  const timer = Promise.withResolvers<number>();
+  const callbacks: (() => void)[] = [];
+  const after = (delayMs: number, callback: () => void) => {
+    if (callbacks.push(callback) > 1) timer.resolve(delayMs);
+    return { cancel: () => undefined };
+  };
+  const timers = { ...createTimers(), after };
+  const totals = () => Promise.resolve(nothing);
+  new LoadSampler({ routes: node.router.routes, totals, clock, timers }).start();
+  callbacks[0]?.();
+  nowMs += 40_000;
+  assert.equal(await timer.promise, 30_000);
+});
+
 test("a tenant whose totals cannot be read only leaves a gap", async () => {
   await node.create("lost", [{ queue: "mail" }]);
   await look();
