@@ -152,7 +152,8 @@ async function report(execution: StepExecution, error: unknown): Promise<void> {
     hasBranches = await execution.probeBranches();
   // The refund of the cleanup that follows must not overtake a charge that ignores its abort.
   if (execution.phase === "probing" && (hasBranches || execution.hooks?.onFailure)) {
-    await waitAtMost(execution, constants.clientStepExclusiveMs, () => !execution.hasRunningWork);
+    const leftMs = constants.clientStepExclusiveMs - constants.clientStepCancelGraceMs;
+    await waitAtMost(execution, leftMs, () => !execution.hasRunningWork);
     await execution.until(() => !execution.hasOpenCalls(false));
   }
   const hasRunningSteps = execution.hasOpenCalls(true) || undefined;
