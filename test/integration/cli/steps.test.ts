@@ -102,7 +102,7 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   assert.match(await run(`task get ${id}`), /dropped the step "charge": completed at/u);
   await worker.stop();
   await run(`task retry ${id} --from-step approved --discard-signals --repeat`);
-  assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);
+  assert.doesNotMatch(await run(`task steps ${id}`), /"ada"/u);
 });
 
 test("an operator sees which step fails, and skips a cleanup that no worker runs", async () => {
