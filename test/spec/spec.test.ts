@@ -39,6 +39,7 @@ const regressions = [
   [556620921, "a child has not acted on a wait that has timed out after its last request"],
   [556630495, "a child that is purged together with its parent's workflow is not canceled"],
   [556640786, "a wait that a retry reopens may precede a later timeout that no handler has seen"],
+  [571240426, "a cost's debt outlasts a rate that could have paid the cost at once"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -18,6 +18,8 @@ interface Use {
   readonly max: number;
   /** By how many ms the product may have rounded the time up, under earlier rules. */
   slackMs: number;
+  /** Whether an earlier rule has charged a part of it to later periods. */
+  hasDebt?: boolean;
 }
 
 /** The product rounds times up, to at most this part of a window. */
@@ -69,8 +71,8 @@ export class RateWindow {
     for (const use of this.uses) {
       if (use.at + this.windowMs <= now || isSpread) use.min = 0;
       const laterMs = this.latestEnd(use) - now - this.windowMs;
-      if (use.max > this.permits && laterMs > 0)
-        debts.set(use, (laterMs / this.windowMs) * this.permits);
+      use.hasDebt = (use.hasDebt || use.max > this.permits) && laterMs > 0;
+      if (use.hasDebt) debts.set(use, (laterMs / this.windowMs) * this.permits);
       use.slackMs = this.latestEnd(use) - use.at - this.windowMs;
     }
     this.rule = rule;
