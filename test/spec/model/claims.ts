@@ -22,6 +22,23 @@ function lastRivalClaim(model: Model, task: Task): number {
   return Math.max(0, ...model.tasks.filter(isRival).map((one) => missedAt.get(one) ?? 0));
 }
 
+/**
+ * limits.md: a waiting claim takes the permits of other queues once these have started no task for a while.
+ * Returns when such a queue last did. With several shards, the delay of the allocation covers that.
+ */
+function lastRivalStart(model: Model, task: Task): number {
+  const isRival = (other: Task) =>
+    other.queue !== task.queue &&
+    other.priority >= task.priority &&
+    model.rules.some((rules) => rules.sharePermits?.(task, other));
+  const rivals = model.shards === 1 ? model.tasks.filter(isRival) : [];
+  const waiting = new Set(
+    rivals.filter(({ state }) => state === "ready").map(({ queue }) => queue),
+  );
+  const leases = rivals.filter(({ queue }) => waiting.has(queue)).flatMap((one) => one.leases);
+  return Math.max(0, ...leases.map(({ startedAt }) => startedAt));
+}
+
 /** limits.md: for how long a claim that has ended without a task competes for permits, in ms. */
 const demandMs = 1000;
 
@@ -118,7 +135,8 @@ export class Claim {
       const allowed = Math.max(delay, model.startDelay(task, this.isWaiting));
       this.overdue.set(task, { since, delay: allowed });
       // Rivals can prolong the wait once, but not for ever.
-      const rivalMs = Math.min(lastRivalClaim(model, task), since + allowed);
+      const lastMs = Math.max(lastRivalClaim(model, task), lastRivalStart(model, task));
+      const rivalMs = Math.min(lastMs, since + allowed);
       if (!model.isDue(Math.max(since, rivalMs) + allowed)) continue;
       const detail = `a worker asks for ${task.name}, which could start since ${since} ms`;
       throw new Difference("liveness", detail);
