@@ -446,6 +446,8 @@ function cancel(steps: TaskSteps, { kind, linkId, taskId }: BacklogItem): void {
     cancelTask(state, block, offset, { reason: parentCanceledResult });
     return;
   }
+  // It is the reply to this report, so the two would alternate until the task has finished.
+  if (kind === "abandon") return;
   steps.update(watcherOf(linkId), (watcher) => {
     watcher.count++;
     report(state, steps, watcher, failedOutcome(taskState.canceled, "PARENT_CANCELED"));

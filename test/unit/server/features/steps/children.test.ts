@@ -180,6 +180,19 @@ describe("a parent whose queue becomes ordered", () => {
     await assertRunInTurn(node, [id]);
   });
 
+  test("cancels only its step if another task holds the child's unique key", async () => {
+    const node = await StepNode.start();
+    const parent = await node.lease(keyed);
+    const other = { ...unique, queue: "kids" };
+    const { id } = await node.create(other);
+    assert.equal(await node.invoke(parent, "kid", other), id);
+    await node.op(parent, "cancel", "kid");
+    await node.wait(1000);
+    assert.match(await node.states(parent.id), /kid.failed/);
+    assertHas(await node.task(id), { state: "ready" });
+    await node.check();
+  });
+
   test("runs a unique task for which it already waits as a part of itself", async () => {
     const node = await StepNode.start();
     const parent = await node.lease(keyed);
