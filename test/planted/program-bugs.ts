@@ -46,6 +46,13 @@ const bugs: readonly Planted[] = [
     find: "(first && call.order >= first.order) ||",
     put: "(first as unknown) ||",
   },
+  {
+    id: "PG7",
+    what: "a branch of a rejected Promise.all works after its compensation",
+    file: execution,
+    find: 'if (kind === "run" || kind === "child") call.branch = "abandoned";',
+    put: "",
+  },
 ];
 
 export const programBugs: readonly Planted[] = bugs.map((bug) => ({ ...bug, world: "programs" }));

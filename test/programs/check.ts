@@ -2,6 +2,7 @@
 import { setImmediate as nextIteration } from "node:timers/promises";
 import {
   type Attempt,
+  abandoned,
   canceled,
   closed,
   Difference,
@@ -12,7 +13,7 @@ import {
   type Saw,
   type TaskEvent,
 } from "./history.ts";
-import { describeError, describeValue, Interpreter, type World } from "./interpreter.ts";
+import { asCode, describeError, describeValue, Interpreter, type World } from "./interpreter.ts";
 import { describeOutcome, Reference, type ReferenceCall, ReferenceSteps } from "./reference.ts";
 
 const never = Number.POSITIVE_INFINITY;
@@ -63,9 +64,14 @@ function withoutReopened(
     retry.provisional
       .filter((name) => !outcome.startsWith("!child ") || isChild(name))
       .some((name) => name === step || name.startsWith(`${step}/`));
+  const isSeenAgain = ({ name, outcome }: Saw) =>
+    events
+      .slice(at)
+      .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
   const isUndone = (event: TaskEvent) =>
     event.kind === "saw" &&
     isFailure(event) &&
+    !(event.outcome === abandoned && isSeenAgain(event)) &&
     sourcesOf(event).some((step) => isReopened(step, event));
   const before = events.slice(0, at);
   const first = before.findIndex((event) => isUndone(event) || event.kind === "cancel");
@@ -75,10 +81,6 @@ function withoutReopened(
     (one) => one.kind === "saw" && one.steps.some(isCheckpointed),
   );
   const from = first < 0 ? at : Math.max(first, sealed);
-  const isSeenAgain = ({ name, outcome }: Saw) =>
-    events
-      .slice(at)
-      .some((one) => one.kind === "saw" && one.name === name && one.outcome === outcome);
   const hasEffect = (event: Saw) =>
     events.some((one) => one.kind === "attempt" && one.name === event.name) ||
     (!isFailure(event) && before[before.indexOf(event) + 1]?.kind === "attempt");
@@ -145,6 +147,7 @@ class TaskCheck {
       io: async () => undefined,
       limit: (work) => work(),
       awaits: (name) => this.awaited.add(name),
+      works: (name, forks) => this.reference.forks.set(name, forks),
       saw: () => undefined,
     };
     this.interpreter = new Interpreter(task.job, world);
@@ -163,6 +166,7 @@ class TaskCheck {
     for (const name of new Set(this.attempts.map((one) => one.name))) this.checkAttempts(name);
     for (const call of this.reference.calls.values()) this.checkHasRun(call);
     for (const call of this.reference.calls.values()) this.checkIsReported(call);
+    for (const call of this.reference.calls.values()) this.checkPrecedesCleanup(call);
     this.checkRetry();
     await this.checkChildren();
   }
@@ -226,7 +230,7 @@ class TaskCheck {
       if (event.kind !== "saw" || (this.isUnstarted && event.outcome === canceled)) continue;
       const { name, outcome } = event;
       const earlier = seen.get(name);
-      if (earlier !== undefined && earlier !== outcome)
+      if (earlier !== undefined && asCode(earlier) !== asCode(outcome))
         this.differ(
           "two executions saw different outcomes",
           `${name}: ${earlier}, then ${outcome}`,
@@ -410,8 +414,22 @@ class TaskCheck {
   }
 
   private checkHasRun({ name, received }: ReferenceCall): void {
-    if (received && received !== canceled && !this.hasFinished(name))
+    if (received && received !== canceled && received !== abandoned && !this.hasFinished(name))
       this.differ("a step had an outcome before its last attempt", name);
+  }
+
+  /** No branch of a `Promise.all`, nor a child of one, begins work after the cleanup of its error has begun. */
+  private checkPrecedesCleanup({ name, child }: ReferenceCall): void {
+    const forks = this.reference.forks.get(name)?.visible ?? [];
+    const cleanups = forks.flatMap((fork) => fork.cleanups);
+    const cleanup = this.attempts.find((one) => cleanups.includes(one.name));
+    if (!cleanup) return;
+    const { events } = this.history;
+    const isOwn = (event: TaskEvent) =>
+      event.kind === "attempt" &&
+      (child ? event.task === child.job.path : event.task === cleanup.task && event.name === name);
+    if (events.slice(events.indexOf(cleanup)).some(isOwn))
+      this.differ("work began after its compensation", `${name}, after ${cleanup.name}`);
   }
 
   /** The steps of a program ignore their signals, so one that succeeds counts in spite of a cancel. */
@@ -452,8 +470,9 @@ class TaskCheck {
       const { mayBeCanceled, canceledMs } = reference.around;
       const hasFailed = task.state === "failed" || this.retry !== undefined;
       const isReached = task.state === "canceled" && !call.isDropped;
+      const isLeft = call.isDropped || reference.mayBeEnded(call);
       await new TaskCheck(history, child, {
-        mayBeCanceled: mayBeCanceled || hasFailed || call.child.hasTimeout || !!call.isDropped,
+        mayBeCanceled: mayBeCanceled || hasFailed || call.child.hasTimeout || isLeft,
         canceledMs: isReached ? canceledMs + cancelSpreadMs : never,
       }).run();
     }

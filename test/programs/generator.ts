@@ -67,6 +67,8 @@ interface Place {
   readonly depth: number;
 }
 
+const joinKinds = ["all", "all", "allSettled", "race", "race", "inTurn"] as const;
+
 export class ProgramGenerator {
   private readonly random: Stream;
   private readonly features: Features;
@@ -81,6 +83,19 @@ export class ProgramGenerator {
   program(size = this.random.between(2, 10), depth = 0): Program {
     const body = this.node({ size, isContested: false, depth });
     return this.random.chance(0.2) ? { body, hook: this.compensation(false) } : { body };
+  }
+
+  /** Compensates for a `Promise.all` that often rejects, and then continues. */
+  saga(): Program {
+    const { random } = this;
+    const place = { size: random.between(2, 6), isContested: false, depth: 0 };
+    const all = this.join(place, "all");
+    const failure: Run = { ...this.run(false), needsService: true, maxAttempts: 1 };
+    const body = { ...all, nodes: [...all.nodes, failure] };
+    const nodes = [this.compensation(true), this.call(place)];
+    return {
+      body: { kind: "try", body, catch: { kind: "seq", nodes }, rethrows: random.chance(0.5) },
+    };
   }
 
   private id(count = 1): number {
@@ -202,9 +217,8 @@ export class ProgramGenerator {
     };
   }
 
-  private join(place: Place): Join {
+  private join(place: Place, kind: Join["kind"] = this.random.pick(joinKinds)): Join {
     const { random } = this;
-    const kind = random.pick(["all", "all", "allSettled", "race", "race", "inTurn"] as const);
     const id = this.id();
     const isFirstWins = kind === "all" || kind === "race";
     if (this.features.limiter && !place.isContested && kind !== "race" && random.chance(0.5))
@@ -242,6 +256,7 @@ export function generateTrial(seed: number): Trial {
     ioMsMax: isSlow ? 2000 : 20,
   });
   const programs = Array.from({ length: random.between(1, 3) }, () => generator.program());
+  if (seed % 4 === 1) programs.push(generator.saga());
   const fault = (): Fault => {
     const at = random.between(1, 3 * generator.size);
     if (random.chance(0.65)) return { kind: random.pick(faultKinds), at };

@@ -73,6 +73,8 @@ export interface History {
 }
 
 export const canceled = "!canceled";
+/** What a cleanup step does to the work that a rejected `Promise.all` has left behind. */
+export const abandoned = "!abandoned";
 /** What a call throws that the task has left behind, so that its caller returns a permit. */
 export const closed = "!closed";
 

@@ -4,6 +4,7 @@
  * has seen anything else leaves other side effects.
  */
 import { FailTask, QuorumQError, TaskFailedError } from "../../src/clients/typescript/errors.ts";
+import { abandoned, canceled } from "./history.ts";
 import {
   type Call,
   type ErrorClass,
@@ -48,6 +49,19 @@ export interface Steps {
   ): Promise<unknown>;
 }
 
+/** One `Promise.all`. */
+export interface Fork {
+  hasRejected: boolean;
+  /** The cleanup steps that the handler has called because of its error. */
+  readonly cleanups: string[];
+}
+
+/** The forks that enclose a call. A race or `inTurn` hides those around it from the worker. */
+export interface Forks {
+  readonly all: readonly Fork[];
+  readonly visible: readonly Fork[];
+}
+
 /** Everything else that a handler uses. */
 export interface World {
   /** Performs a step's side effect. @returns whether the outage lasts */
@@ -57,6 +71,8 @@ export interface World {
   limit(work: () => Promise<number>): Promise<number>;
   /** Called for a step that an async function awaits, and that therefore never loses a race. */
   awaits?(name: string): void;
+  /** Called before a `run` or a child that is not part of a cleanup. */
+  works?(name: string, forks: Forks): void;
   saw(name: string, steps: readonly string[], outcome: string, isPrompt: boolean): void;
 }
 
@@ -85,12 +101,17 @@ export function describeError(error: unknown): string {
   if (error instanceof FailTask) return `!FailTask ${error.message}`;
   if (error instanceof Bug) return "!Bug";
   if (error instanceof TaskFailedError) return `!child ${error.state}`;
+  if (String(error).includes("failure of a parallel branch")) return abandoned;
   return error instanceof QuorumQError ? `!${error.code}` : `!${error}`;
 }
 
 export const describeValue = (value: unknown): string => String(value ?? "nothing");
 
-function digest(input: number, text: string): number {
+/** A handler tells errors apart by their codes, not by their messages. */
+export const asCode = (text: string): string => text.replaceAll(abandoned, canceled);
+
+function digest(input: number, given: string): number {
+  const text = asCode(given);
   let hash = input;
   for (let i = 0; i < text.length; i++) hash = (hash * 31 + text.charCodeAt(i)) % 1_000_003;
   return hash;
@@ -101,7 +122,12 @@ interface Scope {
   /** What the enclosing `step.loop`s put before a name, and the plain loops after it. */
   readonly prefix: string;
   readonly suffix: string;
+  readonly forks: Forks;
+  /** The forks whose errors are being handled. */
+  readonly undone: readonly Fork[];
 }
+
+const topScope = { prefix: "", suffix: "", forks: { all: [], visible: [] }, undone: [] };
 
 /** What a branch returns unless it is a bare call. */
 class Output {
@@ -122,6 +148,7 @@ export class Interpreter {
   private readonly world: World;
   /** Whether the SDK probes its branches for a compensation. What they then see is not stored. */
   private isProbed = false;
+  private readonly forksByError = new Map<unknown, Fork[]>();
 
   constructor(job: Job, world: World) {
     this.job = job;
@@ -129,12 +156,12 @@ export class Interpreter {
   }
 
   handle(step: Steps): Promise<number> {
-    return this.evaluate(this.job.program.body, { step, prefix: "", suffix: "" }, this.job.input);
+    return this.evaluate(this.job.program.body, { ...topScope, step }, this.job.input);
   }
 
   async hook(step: Steps, state: string): Promise<void> {
     const { hook } = this.job.program;
-    if (hook) await this.evaluate(hook, { step, prefix: "", suffix: "" }, digest(0, state));
+    if (hook) await this.evaluate(hook, { ...topScope, step }, digest(0, state));
   }
 
   private async evaluate(node: Node, scope: Scope, input: number): Promise<number> {
@@ -184,6 +211,8 @@ export class Interpreter {
     const timeout = node.ms === undefined ? {} : { timeout: `${node.ms}ms` };
     if (node.kind === "sleep") return step.sleep(name, `${node.ms}ms`);
     if (node.kind === "wait") return step.waitFor(name, { signal: node.signal, ...timeout });
+    if (step === scope.step) this.world.works?.(fullName(scope, node), scope.forks);
+    else for (const { cleanups } of scope.undone) cleanups.push(fullName(scope, node));
     if (node.kind === "child") {
       const job = {
         path: `${this.job.path}>${fullName(scope, node)}`,
@@ -233,15 +262,17 @@ export class Interpreter {
 
   private async attempt(node: Try, scope: Scope, input: number): Promise<number> {
     let value = input;
+    let after = scope;
     try {
       value = await this.evaluate(node.body, scope, input);
     } catch (error) {
+      after = { ...scope, undone: [...scope.undone, ...(this.forksByError.get(error) ?? [])] };
       value = digest(input, this.describe(error));
       if (!node.catch || (node.only && !(error instanceof errorClasses[node.only]))) throw error;
-      value = await this.evaluate(node.catch, scope, value);
+      value = await this.evaluate(node.catch, after, value);
       if (node.rethrows) throw error;
     } finally {
-      if (node.finally) value = await this.evaluate(node.finally, scope, value);
+      if (node.finally) value = await this.evaluate(node.finally, after, value);
     }
     return value;
   }
@@ -249,7 +280,7 @@ export class Interpreter {
   private async loop(node: Extract<Node, { times: number }>, scope: Scope, input: number) {
     const name = fullName(scope, node);
     const body = async (state: number, { step, round, done }: Round) => {
-      const inner = { step, prefix: `${name}/${round}/`, suffix: "" };
+      const inner = { ...scope, step, prefix: `${name}/${round}/`, suffix: "" };
       const next = await this.evaluate(node.body, inner, state);
       return round + 1 < node.times ? next : done(next);
     };
@@ -271,7 +302,13 @@ export class Interpreter {
   }
 
   /** Nothing but the combinator subscribes to a bare call, so its outcome is recorded afterwards. */
-  private async join(node: Join, scope: Scope, input: number): Promise<number> {
+  private async join(node: Join, outer: Scope, input: number): Promise<number> {
+    const fork: Fork = { hasRejected: false, cleanups: [] };
+    const own = node.kind === "all" ? [fork] : [];
+    const hides = node.kind === "race" || node.kind === "inTurn";
+    const { all, visible } = outer.forks;
+    const forks = { all: [...all, ...own], visible: hides ? [] : [...visible, ...own] };
+    const scope = { ...outer, forks };
     let hasBranchFailed = false;
     const onError = () => {
       hasBranchFailed = true;
@@ -309,6 +346,8 @@ export class Interpreter {
               one.status === "fulfilled" ? textOf(one.value) : this.describe(one.reason),
             );
     } catch (error) {
+      fork.hasRejected = true;
+      this.forksByError.set(error, [...(this.forksByError.get(error) ?? []), fork]);
       if (!hasBranchFailed) sawOne(this.describe(error));
       throw error;
     }

@@ -24,6 +24,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(269357318));
   // A sleep ends after its handler has failed in another branch.
   await assertAgrees(await runSeed(776298124));
+  // A retry reopened a step that a cleanup had ended.
+  await assertAgrees(await runSeed(200469));
 });
 
 const calm: Trial = {

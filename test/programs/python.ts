@@ -80,7 +80,7 @@ class PythonRun {
     const programs = Array.from({ length: programsPerSeed }, (_, i) => {
       const limiter = random.chance(0.25);
       const generator = new ProgramGenerator(random, { concurrency, limiter, ...durations });
-      const program = generator.program();
+      const program = concurrency && i % 4 === 1 ? generator.saga() : generator.program();
       if (random.chance(0.3)) this.cancels.set(String(i), random.between(1, 2 * generator.size));
       return program;
     });

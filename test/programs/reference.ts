@@ -1,5 +1,6 @@
 /**
- * The rule: a handler runs once, in a process that never crashes, and each step retries by itself.
+ * The rule: a handler runs once, in a process that never crashes, and each step retries by itself. A cleanup
+ * step ends the work that a rejected `Promise.all` has left behind.
  *
  * The rule leaves open how long things take, and so which branch wins a race and what a cancel interrupts.
  * A call therefore stays pending until `settle` is told that the durable run has received its outcome. It
@@ -11,6 +12,7 @@ import {
   type AttemptContext,
   describeError,
   describeValue,
+  type Forks,
   type RetryRules,
   type Round,
   type Steps,
@@ -60,11 +62,14 @@ export interface ReferenceCall {
 type CallRules = Omit<ReferenceCall, "name" | "isCleanup" | "isRefused">;
 
 const never = Number.POSITIVE_INFINITY;
-const cancel: Outcome = { error: new QuorumQError("canceled", "the task was canceled") };
+const cancel = (): Outcome => ({ error: new QuorumQError("canceled", "the task was canceled") });
+const abandonment = (): Outcome => ({ error: new Error("after the failure of a parallel branch") });
 const msOf = (duration?: string) => (duration ? Number.parseInt(duration, 10) : never);
 
 export class Reference {
   readonly calls = new Map<string, ReferenceCall>();
+  /** By the names of the calls that do work. */
+  readonly forks = new Map<string, Forks>();
   readonly around: Surroundings;
   nowMs = 0;
   /** When the latest outcome was first seen. After a retry this can precede `nowMs`. */
@@ -95,9 +100,16 @@ export class Reference {
   }
 
   outcomesOf(call: ReferenceCall): readonly Outcome[] {
-    if (call.isRefused) return [cancel];
+    if (call.isRefused) return [cancel()];
     const mayCancel = !call.isCleanup && (this.around.mayBeCanceled || this.hasEnded);
-    return mayCancel ? [...call.outcomes(), cancel] : call.outcomes();
+    const endings = [mayCancel && cancel(), this.mayBeEnded(call) && abandonment()];
+    return [...call.outcomes(), ...endings.filter((one) => one !== false)];
+  }
+
+  /** Whether a call is in an abandoned branch, and a cleanup step has been called. */
+  mayBeEnded({ name, isLoop }: ReferenceCall): boolean {
+    const isAbandoned = !isLoop && this.forks.get(name)?.all.some((one) => one.hasRejected);
+    return isAbandoned === true && [...this.calls.values()].some((one) => one.isCleanup);
   }
 
   /** Gives a call an outcome, by its description. Returns false if it cannot have that. */

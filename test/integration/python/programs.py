@@ -67,12 +67,14 @@ def describe_error(error):
         return "!Bug"
     if isinstance(error, TaskFailedError):
         return f"!child {error.state}"
+    if "failure of a parallel branch" in str(error):
+        return "!abandoned"
     is_canceled = isinstance(error, QuorumQError) and error.code == "canceled"
     return "!canceled" if is_canceled else f"!{error!r}"
 
 
 def digest(value, text):
-    for character in text:
+    for character in text.replace("!abandoned", "!canceled"):
         value = (value * 31 + ord(character)) % 1_000_003
     return value
 

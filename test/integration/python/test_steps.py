@@ -924,13 +924,13 @@ class InterruptedStepTest(StepCase):
 
 
 class AsyncStepTest(StepCase):
-    def run_with(self, handler, script, **definition):
+    def run_with(self, handler, script, others=(), **definition):
         """Calls the blocking `script` while an asyncio worker runs."""
 
         async def main():
             asyncio.get_running_loop().set_exception_handler(lambda _, one: errors.append(one))
             async with AsyncClient(timeout_seconds=DEADLINE) as client:
-                tasks = [task(self.queue, **definition)(handler)]
+                tasks = [task(self.queue, **definition)(handler), *others]
                 await client.create_worker(tasks=tasks, grace_seconds=0).start()
                 await asyncio.to_thread(script)
 
@@ -1355,10 +1355,13 @@ class AsyncStepTest(StepCase):
             async def undo(_, current):
                 return current.done(await current.step.run("undo", lambda: effects.append("undo")))
 
+            # As a branch of `gather`, it would not have begun during the loop.
+            bought = asyncio.create_task(buy())
             try:
-                await asyncio.gather(buy(), step.run("reserve", lambda: None))
+                await step.run("reserve", lambda: None)
             except Exception:
                 await step.cleanup.loop("items", 0, undo)
+            await bought
 
         handle = self.enqueue()
         claimed = self.client.request("POST", "/tasks/claim", {"queues": [self.queue]})
@@ -1931,6 +1934,101 @@ class AsyncStepTest(StepCase):
             self.assertEqual(trail, ["charge", "refund"])
 
         self.run_with(handler, script)
+
+    def test_no_branch_of_a_failed_gather_or_group_works_after_the_refund(self):
+        trails, begun, children = {}, set(), new_queue()
+
+        async def payment(payload, context):
+            try:
+                await context.step.run("begin", lambda: begun.add(payload))
+                await context.step.wait_for("never")
+            except QuorumQError:
+                await context.step.cleanup.sleep("grace", "200ms")
+                await context.step.cleanup.run("void", lambda: trails[payload].append("void"))
+
+        async def in_group(*calls):
+            async with asyncio.TaskGroup() as group:
+                for call in calls:
+                    group.create_task(call)
+
+        async def handler(payload, context):
+            step, (form, combinator) = context.step, payload.split("/")
+            trail = trails.setdefault(payload, [])
+
+            def charge(call):
+                if form == "attempt" and call.attempt == 1:
+                    raise RetryTask("down", delay_seconds="1s")
+                trail.append("charge")
+
+            async def buy():
+                if form.startswith("later"):
+                    await step.wait_for("refunded")
+                if form.endswith("child"):
+                    await step.invoke(children, payload)
+                await step.run("charge", charge)
+
+            async def reserve():
+                if form == "child":
+                    await step.wait_for("begun")
+                await step.run("reserve", lambda: throw(FailTask("no")))
+
+            async def order():
+                try:
+                    if combinator == "group":
+                        await in_group(buy(), reserve())
+                    elif combinator == "nested":
+                        await asyncio.gather(asyncio.gather(buy()), reserve())
+                    else:
+                        await asyncio.gather(buy(), reserve())
+                except Exception:
+                    await step.cleanup.run("refund", lambda: trail.append("refund"))
+
+            async def other_order():
+                await step.wait_for("other", signal="paid")
+                await step.sleep("pause", "1500ms")
+                await step.run("ship", lambda: trail.append("other"))
+
+            await asyncio.gather(order(), other_order())
+
+        def script():
+            forms = ["attempt", "later step", "later child", "child"]
+            names = [f"{form}/{one}" for form in forms for one in ["gather", "nested", "group"]]
+            handles = {name: self.enqueue(name) for name in names}
+            until(lambda: len(begun) == 3)
+            for name, handle in handles.items():
+                handle.signal("begun")
+                until(lambda name=name: "refund" in trails.get(name, ()))
+                handle.signal("refunded")
+                handle.signal("paid")
+            for name, handle in handles.items():
+                handle.result(DEADLINE)
+                voided = ["void"] if name.startswith("child") else []
+                self.assertEqual(trails[name], [*voided, "refund", "other"], name)
+
+        self.run_with(handler, script, others=[task(children)(payment)])
+
+    def test_an_abandoned_step_is_not_repeated_after_a_crash_and_a_cancel(self):
+        trail = []
+
+        async def handler(payload, context):
+            step, refunded = context.step, asyncio.Event()
+
+            async def buy():
+                await refunded.wait()
+                await step.run("charge", lambda: trail.append("charge"))
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", lambda: None))
+            except Exception:
+                await step.cleanup.run("refund", lambda: refunded.set() or trail.append("refund"))
+                raise
+
+        handle = self.enqueue()
+        failed = {"op": "fail", "name": "reserve", "error": "no stock", "maxAttempts": 1}
+        self.abandon_with(handle, failed)
+        handle.cancel()
+        self.run_with(handler, lambda: self.failure_of(handle))
+        self.assertEqual(trail, ["refund"])
 
     def paying_in_a_group(self, trail, has_begun):
         async def handler(payload, context):

@@ -44,6 +44,12 @@ class Branches(Protocol):
     def are_gathered(self) -> bool:
         """Whether a `gather` that has raised has left a branch running."""
 
+    def end_gathered(self) -> bool:
+        """Adds such branches to the abandoned ones, and returns whether there are any."""
+
+    def abandoned(self) -> Collection[object]:
+        """The tasks that only abandoned branches await, including their own."""
+
     @property
     def is_group_aborting(self) -> bool:
         """Whether a TaskGroup is canceling its tasks."""
@@ -74,6 +80,12 @@ class Threads:
         self.root = root
         self.quiet_seconds = 0.0
 
+    def end_gathered(self) -> bool:
+        return False
+
+    def abandoned(self) -> Collection[object]:
+        return ()
+
     def note(self, call: Call) -> None:
         if call.thread != self.root:
             self.quiet_seconds = _QUIET_SECONDS
@@ -103,9 +115,10 @@ class Tasks:
     def __init__(self, root: asyncio.Task[None], state: AttemptState) -> None:
         self._root = root
         self._state = state
+        self._abandoned: set[Waiter] = set()
 
     def note(self, call: Call) -> None:
-        pass
+        call.task = asyncio.current_task()
 
     async def react(self) -> None:
         for _ in range(_TURNS):
@@ -149,13 +162,15 @@ class Tasks:
 
     @property
     def are_gathered(self) -> bool:
-        others = (one for one in self._tasks() if one is not self._root)
-        callbacks = (one for task in others for one, _ in getattr(task, "_callbacks", None) or ())
-        gathers = (
-            one for one in callbacks if getattr(one, "__qualname__", "").startswith("gather.")
-        )
-        outers = (inspect.getclosurevars(one).nonlocals.get("outer") for one in gathers)
-        return any(one is None or one.done() for one in outers)
+        return any(_is_left_by_gather(one) for one in self._tasks() if one is not self._root)
+
+    def end_gathered(self) -> bool:
+        self._abandoned = set(filter(_is_left_by_gather, self._tasks()))
+        return bool(self._abandoned)
+
+    def abandoned(self) -> Collection[object]:
+        left = {one for one, _ in _walk(self._abandoned)}
+        return left and left - {one for one, _ in _walk([self._root])}
 
     @property
     def is_group_aborting(self) -> bool:
@@ -187,6 +202,14 @@ def _retrieve(future: Waiter) -> None:
     """Keeps asyncio from logging an exception that only the next execution will look at."""
     if not future.cancelled():
         future.exception()
+
+
+def _is_left_by_gather(future: Waiter) -> bool:
+    """Also if that `gather` is itself a member of one that has raised."""
+    callbacks = (one for one, _ in getattr(future, "_callbacks", None) or ())
+    gathers = (one for one in callbacks if getattr(one, "__qualname__", "").startswith("gather."))
+    outers = (inspect.getclosurevars(one).nonlocals.get("outer") for one in gathers)
+    return any(one is None or one.done() or _is_left_by_gather(one) for one in outers)
 
 
 def _walk(roots: Iterable[Waiter]) -> Iterator[tuple[Waiter, Iterable[Waiter] | None]]:

@@ -246,7 +246,7 @@ class StepCalls:
             async with self._storing_state():
                 return await self._perform(call)
 
-        if found := await self.on_loop(lambda: self.execution.enter_loop(name)):
+        if found := await self.on_loop(lambda: self.execution.enter_loop(name, self.is_cleanup)):
             step = await checkpoint(found.get("rounds", 0), None, found["state"] == "completed")
         elif self.execution.is_beside_calls:
             # The steps of a round are dropped, so the loop itself must make a replay wait for it.

@@ -65,6 +65,7 @@ _EXCLUSIVE_SECONDS = 30
 _ANNOUNCED_LEAD_MS = 100
 _ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
 _UNSTORABLE = "has run, but its value cannot be stored"
+_ABANDONED = "a cleanup has begun after the failure of a parallel branch"
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
@@ -189,6 +190,9 @@ class StepExecution:
         """Whether a failed cleanup step stays unconfirmed, so that a retry of the task runs it."""
         # Set if a cleanup step that is called now is a compensation; "turn" if it has the turn too.
         self._compensates: Literal["failure", "turn"] | None = None
+        # Whether a cleanup step has been called beside an abandoned branch, and whether calls have
+        # been made since the branches were last inspected.
+        self._ends_branches = self._has_unknown_branches = False
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -251,6 +255,7 @@ class StepExecution:
     async def start(self, call: Call) -> Json:
         """Returns the step as soon as it is stored."""
         self._enter(call)
+        self.branches.note(call)
         await self.until(lambda: call.step is not None or call.error is not None)
         if call.step is None:
             raise call.error or AssertionError
@@ -299,15 +304,19 @@ class StepExecution:
 
     def forget(self, call: Call) -> None:
         """The caller was canceled. A wait then leaves its signal to the next one."""
-        if not call.has_handle:
+        is_started = call.kind == "child" and not call.is_cleanup and not call.is_due
+        if is_started and (self.follows_failure or self.branches.is_group_aborting):
+            call.branch = "left" if call.branch == "live" else call.branch
+        elif not call.has_handle:
             self._calls.pop(call, None)
         if call in self._attempts:
             self.end_attempt(self._attempts[call], None)
         self.changed()
 
-    async def enter_loop(self, name: str) -> Json | None:
+    async def enter_loop(self, name: str, is_cleanup: bool) -> Json | None:
         """Registers a loop, and returns its stored step."""
         self._reserve(name)
+        self._suspect_branches(is_cleanup)
         self._entering_loops += 1
         try:
             await self.opened()
@@ -539,6 +548,8 @@ class StepExecution:
 
     def _is_wanted(self, call: Call) -> bool:
         """The waits of a handler that has returned are dropped, unless they have led to work."""
+        if call.holds_cleanup:
+            return True
         if self._phase != "finishing" or call.kind in ("run", "loop"):
             return call.is_awaited
         # Work comes first: an execution whose handler had returned received no other outcomes.
@@ -625,14 +636,75 @@ class StepExecution:
         call.lead_ms = max(round((time.monotonic() - self._delivered_at) * 1000), 1)
         if not self._is_started:
             self._delivered_at = time.monotonic()
-        # No execution begins a step after a refusal, or before it has confirmed the failures.
-        is_unbegun = self.has_seen_ending or self._unconfirmed
+        # No execution begins a step after a refusal, in an abandoned branch, or before it has
+        # confirmed the failures.
+        is_abandoned = self._ends_branches and asyncio.current_task() in self.branches.abandoned()
+        is_unbegun = self.has_seen_ending or is_abandoned or self._unconfirmed
         call.after_order = math.inf if is_unbegun else self._received_order
         if call.is_cleanup and self.follows_failure:
             call.is_compensation, call.has_turn = True, self._compensates == "turn"
+        self._suspect_branches(call.is_cleanup)
         self._calls[call] = None
         self._is_collecting = False
         self._learn(call)
+
+    def _suspect_branches(self, is_cleanup: bool) -> None:
+        """A refund must be the last thing that happens to a charge, so a cleanup step ends the
+        branches that a failure has abandoned."""
+        if is_cleanup:
+            self._ends_branches |= self.branches.end_gathered()
+            for call in self._calls:
+                if call.branch == "left" and not call.is_awaited:
+                    call.branch, self._ends_branches = "abandoned", True
+        self._has_unknown_branches = self._ends_branches
+
+    def _find_abandoned(self) -> None:
+        self._has_unknown_branches = False
+        tasks = self.branches.abandoned()
+        for call in self._calls:
+            is_work = call.kind in ("run", "child") and not call.is_cleanup
+            if is_work and call.task in tasks and call.branch != "canceled":
+                call.branch = "abandoned"
+        if any(call.branch == "abandoned" for call in self._calls):
+            # They wait for its running attempt, even if the error was not that of a step.
+            for call in self._calls:
+                call.is_compensation |= call.is_cleanup and call.is_due
+
+    def _must_end(self, call: Call) -> bool:
+        """Whether an abandoned call needs an item that ends it. An ending does that too."""
+        is_open = call.branch == "abandoned" and not (call.is_busy or call.has_outcome)
+        return is_open and self.log.ending is None
+
+    def _end_abandoned(self, call: Call) -> None:
+        """The refusal of a child is not stored. A replay repeats it, because new work waits for the
+        cleanup step."""
+        error = QuorumQError("canceled", _ABANDONED)
+        text = f"the step {call.name!r} is canceled, because {_ABANDONED}"
+        self._report_refusal(text)
+        if self._reported_refusals > 2 * _STEPS_MAX:
+            # A loop that ignores every error would never end.
+            advice = "but its own branch keeps calling steps; raise that error again"
+            return self._reject(call, self.fail(f"{text}, {advice}"))
+        if call.kind == "child" and call.step is None:
+            return self._reject(call, with_origin(error, Origin()))
+        call.is_busy, call.busy_since = True, time.monotonic()
+        if call.kind == "run":
+            fields = {**_refusal_of(call).fields, **fields_of_failed_step(error), "maxAttempts": 1}
+            self._store(call, Item("fail", fields), is_final=True)
+        else:
+            call.branch = "canceled"
+            self._store(call, Item("cancel", {}, call.step))
+
+    def _is_held(self, call: Call) -> bool:
+        """Whether a new cleanup step, or the checkpoint of its round, waits for the end of an
+        abandoned call."""
+        if not self._ends_branches:
+            return False
+        if call.rounds is None:
+            is_new = call.is_cleanup and call.step is None
+            return is_new and any(one.holds_cleanup for one in self._calls)
+        prefix = round_prefix(call.name, call.rounds - 1)
+        return any(one.name.startswith(prefix) and self._is_held(one) for one in self._calls)
 
     def _reserve(self, name: str) -> None:
         if name in self.log.used:
@@ -756,6 +828,8 @@ class StepExecution:
     async def _advance_calls(self) -> None:
         if self._loop_error is not None and self._phase != "ended" and not self._is_compensating():
             return await self._fail_with(self._loop_error)
+        if self._has_unknown_branches:
+            self._find_abandoned()
         if self.is_probed:
             self._feign_refusals()
         # In a round that is being dropped, a branch could not finish what it began on an outcome.
@@ -771,7 +845,8 @@ class StepExecution:
         first = min(outcomes, key=lambda call: (self.log.is_last(call), call.order), default=None)
         if self._phase == "ended":
             first = None
-        due = self._in_turn([call for call in self._calls if call.is_due and self._may_begin(call)])
+        calls = (call for call in self._calls if call.is_due or self._must_end(call))
+        due = self._in_turn(list(filter(self._may_begin, calls)))
         if first is not None and self._may_have_canceled(first):
             due = [call for call in due if call.kind != "run"]
         if due:
@@ -815,6 +890,11 @@ class StepExecution:
         self.state.log(text)
         logger.warning("task %s: %s", self.link.task.id, text)
 
+    def _report_refusal(self, text: str) -> None:
+        self._reported_refusals += 1
+        if self._reported_refusals <= _REPORTED_REFUSALS_MAX:
+            self._warn(text)
+
     def _is_refused(self, call: Call) -> bool:
         """A `run` that a failed worker may have begun runs again, to tell what it has done."""
         after_order = call.after_order if call.step is None else 0
@@ -825,9 +905,14 @@ class StepExecution:
         """Whether nothing but the server's confirmation keeps a due call from beginning."""
         if self._phase in ("probing", "ended") or (call.kind == "run" and not call.is_awaited):
             return False
+        # The cleanup of its own branch may be the stored step that follows.
+        if self._must_end(call):
+            return True
         # A replay may not reach a cleanup step that was stored, but has not run.
         is_stopped = self.link.is_stopping and not (call.is_cleanup and call.is_announced)
         if is_stopped and call.kind in ("run", "loop") and not self._is_refused(call):
+            return False
+        if self._is_held(call):
             return False
         if call.step is None and self._leaves_path(call):
             return False
@@ -876,7 +961,8 @@ class StepExecution:
             if call.is_busy:
                 return call.busy_since > since
             if call.is_due:
-                return self._may_begin(call) and not self._is_refused(call)
+                is_refused = self._is_refused(call) or self._must_end(call)
+                return self._may_begin(call) and not is_refused
             return call.is_cleanup and call.has_outcome and self._is_wanted(call)
 
         active = sorted(filter(is_active, self._calls), key=lambda c: (-c.is_busy, -c.has_turn))
@@ -920,12 +1006,13 @@ class StepExecution:
                 # A checkpoint would drop a refused step, and a replay would then complete the task.
                 self._skip_checkpoint(call, call.item)
                 continue
+            if self._must_end(call):
+                self._end_abandoned(call)
+                continue
             call.is_busy, call.busy_since = True, time.monotonic()
             call.has_turn |= call.is_compensation and call.kind == "run"
-            may_compensate = self._is_refused(call) and self.was_refused
-            if may_compensate and self._reported_refusals < _REPORTED_REFUSALS_MAX:
-                self._reported_refusals += 1
-                self._warn(
+            if self._is_refused(call) and self.was_refused:
+                self._report_refusal(
                     f"the step {call.name!r} does not run, because its task is ending; "
                     "if it is a compensation, it belongs in step.cleanup"
                 )
@@ -961,13 +1048,20 @@ class StepExecution:
         )
         return True
 
-    def _store(self, call: Call, item: Item) -> None:
+    def _store(self, call: Call, item: Item, *, is_final: bool = False) -> None:
+        """`is_final` confirms a failure in the same request, so that no retry can reopen it."""
+
         async def store() -> None:
             try:
                 async with self._loading:
                     pass
                 if call.error is None:
-                    response = await self._send(item.operation, _fields_of(call, item))
+                    sent = self._send(item.operation, _fields_of(call, item))
+                    if is_final:
+                        confirmed = self._send("confirm", {"names": [call.name]})
+                        response, _ = await asyncio.gather(sent, confirmed)
+                    else:
+                        response = await sent
                     step = response.get("step") or item.step or {}
                     self._on_stored(call, step)
                     # Another call may have finished first, unknown to this execution.
@@ -1125,7 +1219,8 @@ class StepExecution:
         if self._phase in ("probing", "ended") or self._changes > 0 or self._attempts:
             return
         waiting = [call for call in self._calls if call.is_waiting and self._is_wanted(call)]
-        if any(call.is_due and (call.is_awaited or call.has_handle) for call in self._calls):
+        due = (call for call in self._calls if call.is_due and not self._is_held(call))
+        if any(call.is_awaited or call.has_handle for call in due):
             await self._rest_blocked()
         elif waiting and not self._refuses_timeout(waiting):
             await self._suspend(waiting)
@@ -1331,6 +1426,8 @@ class StepExecution:
 
 
 def _fields_of(call: Call, item: Item) -> Json:
+    if item.operation == "cancel":
+        return {"name": call.name}
     lead = {} if call.rounds else {"leadMs": call.lead_ms}
     return {"name": call.name, "cleanup": call.is_cleanup, **lead, **item.fields}
 

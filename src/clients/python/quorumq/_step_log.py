@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Literal
 
 from . import _kit
 from ._records import Json
@@ -62,6 +63,11 @@ class Call:
     has_handle: bool = False
     """Whether it lasts while nothing awaits it."""
     thread: int = field(default_factory=threading.get_ident)
+    task: object = None
+    """The asyncio task that has awaited it last."""
+    branch: Literal["live", "left", "abandoned", "canceled"] = "live"
+    """`left`: a failure has canceled its caller. `abandoned`: a cleanup step has been called beside
+    it, so it must end without further work. `canceled`: its child has been told that."""
     lead_ms: int = 0
     after_order: float = 0
     """The highest order that the handler had received when it made the call."""
@@ -123,6 +129,18 @@ class Call:
     @property
     def has_outcome(self) -> bool:
         return not (self.is_busy or self.is_waiting or self.is_due)
+
+    @property
+    def holds_cleanup(self) -> bool:
+        """Whether it is abandoned and has not ended.
+
+        The handler's receipt of a failure keeps a retry from reopening it.
+        """
+        if self.branch not in ("abandoned", "canceled"):
+            return False
+        if self.is_busy:
+            return self.kind == "child"
+        return self.step is not None and (not self.has_outcome or self.is_awaited)
 
     @property
     def passes_turn(self) -> bool:

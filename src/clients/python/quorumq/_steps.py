@@ -276,6 +276,7 @@ class AsyncSteps:
 
     @property
     def cleanup(self) -> AsyncSteps:
+        """Each call also ends the work that a failed `gather` or `TaskGroup` has left behind."""
         return AsyncSteps(self._calls.cleanup)
 
     @overload

@@ -116,7 +116,7 @@ type OutputOf<Schema> = Schema extends StandardSchemaV1
 export interface StepCalls<Signals extends SignalSchemas = SignalSchemas> {
   /**
    * The same calls for compensation. They also run after the task was canceled, or has run out of
-   * attempts through crashes or its time limit.
+   * attempts through crashes or its time limit. Each ends the work that a rejected `Promise.all` has left behind.
    * @example try { await step.sleep("keep", "1d"); } finally { await step.cleanup.run("return", giveBack); }
    */
   readonly cleanup: StepCalls<Signals>;

@@ -60,6 +60,14 @@ export class Call {
   isCompensation = false;
   /** Whether it precedes due work: its function has begun, or it was passed the turn. */
   hasTurn = false;
+  /**
+   * - `unknown`: a cleanup step has been called, and this call may be in an abandoned branch.
+   * - `abandoned`: it is, and is a `run` or a child, so it must end without further work.
+   * - `canceled`: its child has been told that.
+   */
+  branch: "live" | "unknown" | "abandoned" | "canceled" = "live";
+  /** That decides only if nothing awaits it, because a limiter may make it for another branch. */
+  hasAbandonedCaller = false;
   /** Whether this execution has stored it. */
   isNew = false;
   /** Ends the wait of `perform`: with the step that the handler gets, or with null to begin it. */
@@ -115,6 +123,13 @@ export class Call {
 
   get hasOutcome(): boolean {
     return !this.isBusy && this.step !== undefined && !this.isDue && !this.isWaiting;
+  }
+
+  /** Whether it is abandoned and has not ended. The handler's receipt of a failure keeps a retry from reopening it. */
+  get holdsCleanup(): boolean {
+    if (this.branch !== "abandoned" && this.branch !== "canceled") return false;
+    if (this.isBusy) return this.spec.kind === "child";
+    return this.step !== undefined && (!this.hasOutcome || this.isDeliverable);
   }
 
   get isAwaited(): boolean {

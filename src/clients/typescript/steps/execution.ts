@@ -24,7 +24,8 @@ import { emitWarning } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { realClock, realTimers } from "../system.ts";
 import type { SignalSchemas } from "../tasks/definition.ts";
-import { Branches } from "./branches.ts";
+import { isInAbandonedBranch, isInsideStep } from "./awaiters.ts";
+import { Branches, justAbandoned } from "./branches.ts";
 import { Call, type CallSpec, isStepName, type StepRequest, withdrawn } from "./call.ts";
 import {
   type CleanupHooks,
@@ -37,9 +38,8 @@ import {
   type StepResponse,
   type StoredStep,
 } from "./link.ts";
-import { isInsideStep } from "./nesting.ts";
 import { currentBurst, inNextTurn } from "./next-turn.ts";
-import { failureOfRejected, isUnstorableError } from "./outcome-fields.ts";
+import { failureFieldsOf, failureOfRejected, isUnstorableError } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
 import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
@@ -56,6 +56,8 @@ const refusalOf = ({ step }: Call): StepRequest => ({
   op: "fail",
   fields: fieldsOf({ attempt: step?.attempts ? step.attempts + 1 : undefined }),
 });
+
+const abandonedText = "a cleanup has begun after the failure of a parallel branch";
 
 /** The errors after which the server may accept the same item later. */
 const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
@@ -180,6 +182,11 @@ export class StepExecution implements StepListener {
   /** Set if a cleanup step that is called now is a compensation; `turn` if it has the turn too. */
   private compensates: "failure" | "turn" | null = null;
   private hasCompensations = false;
+  /** The abandoned branches beside which a cleanup step has been called, and whose further work is refused. */
+  private readonly ended = new Branches();
+  private abandonedCalls = 0;
+  /** Whether a call's `branch` may be unknown. */
+  private hasUnknownBranches = false;
   /** The last stored step that a later outcome has overtaken. */
   private overtaken: string | null = null;
   private isAdvancing = false;
@@ -219,6 +226,12 @@ export class StepExecution implements StepListener {
       call.isCompensation = this.hasCompensations = true;
       call.hasTurn = this.compensates === "turn";
     }
+    if (spec.isCleanup) this.suspectBranches();
+    else if (this.ended.pending > 0 || this.hasUnknownBranches) {
+      call.hasAbandonedCaller = isInAbandonedBranch();
+      if (call.hasAbandonedCaller) call.afterOrder = Number.POSITIVE_INFINITY;
+      this.suspect(call);
+    }
     this.learn(call);
     this.isCollecting = false;
     if (!isPrompt) this.activeMs = realClock.monotonicMs();
@@ -232,6 +245,78 @@ export class StepExecution implements StepListener {
     }
   }
 
+  /** A refund must be the last thing that happens to a charge, so a cleanup step ends the abandoned branches. */
+  private suspectBranches(): void {
+    for (const branches of [...this.branches.values(), ...justAbandoned()])
+      this.ended.include(branches);
+    for (const call of this.calls) this.suspect(call);
+  }
+
+  private suspect(call: Call): void {
+    if (call.spec.isCleanup || call.spec.kind === "loop" || call.branch !== "live") return;
+    call.branch = "unknown";
+    this.hasUnknownBranches = true;
+  }
+
+  private async findAbandoned(): Promise<void> {
+    for (const call of this.calls) {
+      if (call.branch !== "unknown") continue;
+      call.branch = "live";
+      const isLeft = call.hasAbandonedCaller && !call.isAwaited;
+      if (isLeft || (await StepPromise.isAbandoned(call.spec.promise as StepPromise)))
+        this.abandon(call);
+    }
+    this.hasUnknownBranches = this.some(({ branch }) => branch === "unknown");
+    this.changed();
+  }
+
+  private abandon(call: Call): void {
+    const { kind } = call.spec;
+    if (kind === "run" || kind === "child") call.branch = "abandoned";
+    // An error that is no step's does not lead to its branches, so their end will not show.
+    this.ended.pending ||= 1;
+    // The cleanup waits for a running attempt, even after such an error.
+    this.hasCompensations = true;
+    for (const other of this.calls) other.isCompensation ||= other.spec.isCleanup && other.isDue;
+  }
+
+  /** Whether an abandoned call needs an item that ends it. An ending does that too. */
+  private mustEnd(call: Call): boolean {
+    const isOpen = call.branch === "abandoned" && !call.isBusy && !call.hasOutcome;
+    return isOpen && this.log.ending === null;
+  }
+
+  /**
+   * Returns the item that ends an abandoned call.
+   * @throws for a child that does not exist. A replay gets here again, because new work waits for the cleanup step.
+   */
+  private endAbandoned(call: Call): StepRequest {
+    const { name, kind } = call.spec;
+    const error = new QuorumQError("canceled", abandonedText);
+    const text = `the step "${name}" is canceled, because ${abandonedText}`;
+    if (++this.abandonedCalls <= reportedRefusalsMax) this.link.warn(text);
+    // A loop that ignores every error would never end.
+    if (this.abandonedCalls > 2 * constants.stepsPerTask)
+      throw this.fail(`${text}, but its own branch keeps calling steps; rethrow that error`);
+    if (kind === "run") {
+      const failure = failureFieldsOf(this.link.taskId, name, error, { maxAttempts: 1 });
+      return { op: "fail", fields: refusalOf(call).fields + failure };
+    }
+    if (call.step === undefined) throw markStepError(error, noStep);
+    call.branch = "canceled";
+    call.leadMs = 0;
+    return { op: "cancel", fields: "", step: call.step };
+  }
+
+  /** Whether a new cleanup step, or the checkpoint of its round, waits for the end of an abandoned call. */
+  private isHeld({ spec, step }: Call): boolean {
+    if (!this.hasCompensations) return false;
+    if (spec.rounds === undefined)
+      return spec.isCleanup && step === undefined && this.some((other) => other.holdsCleanup);
+    const prefix = roundPrefix(spec.name, spec.rounds - 1);
+    return this.some((other) => other.spec.name.startsWith(prefix) && this.isHeld(other));
+  }
+
   /** Resolves when `advance` lets a call proceed. */
   private turnOf(call: Call): Promise<StoredStep | null> {
     return new Promise((resolve, reject) => {
@@ -242,8 +327,9 @@ export class StepExecution implements StepListener {
   }
 
   /** Registers a loop, and returns its stored step, if any, once the steps are open. */
-  async enterLoop(name: string, promise: StepPromise): Promise<StoredStep | undefined> {
+  async enterLoop(name: string, promise: StepPromise, isCleanup: boolean) {
     this.reserve(name);
+    if (isCleanup) this.suspectBranches();
     this.enteringLoops++;
     try {
       await this.opened();
@@ -512,7 +598,7 @@ export class StepExecution implements StepListener {
   private isOwed(call: Call): boolean {
     const mayLead = (one: Call) =>
       one.isDeliverable && this.log.precedesUncalledWork(one.step as StoredStep);
-    if (this.isWork(call)) return true;
+    if (call.holdsCleanup || this.isWork(call)) return true;
     return mayLead(call) && !this.some((other) => this.isWork(other) && mayLead(other));
   }
 
@@ -528,6 +614,7 @@ export class StepExecution implements StepListener {
   }
 
   private isWanted(call: Call): boolean {
+    if (call.holdsCleanup) return true;
     return this.phase === "finishing" ? this.isOwed(call) : call.isAwaited;
   }
 
@@ -848,16 +935,19 @@ export class StepExecution implements StepListener {
     const { spec } = call;
     const { name, kind } = spec;
     let isRefused = this.isRefused(call);
+    const isAbandoned = call.branch === "abandoned" && this.log.ending === null;
     if (isRefused && this.wasRefused && kind !== "loop") this.reportRefusal(name);
     try {
       if (call.step === undefined) this.checkCapacity(call);
-      if ((isLate || spec.isCleanup) && kind === "run" && !call.step && this.log.ending === null) {
+      const isAnnounced = (isLate || spec.isCleanup) && kind === "run" && !isAbandoned;
+      if (isAnnounced && !call.step && this.log.ending === null) {
         const stored = await this.announce(call);
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
       }
       if (!isRefused) call.afterOrder = 0;
-      const request = isRefused && kind === "run" ? refusalOf(call) : await spec.begin(call);
+      const refusal = isRefused && kind === "run" ? refusalOf(call) : null;
+      const request = isAbandoned ? this.endAbandoned(call) : (refusal ?? (await spec.begin(call)));
       if (request === null || !this.calls.has(call)) return;
       // A checkpoint would drop a refused step, and a replay would then complete the task.
       const isUnstored =
@@ -867,9 +957,11 @@ export class StepExecution implements StepListener {
         this.deliveredRealMs = realClock.monotonicMs();
         throw withdrawn;
       }
-      const { step = request.step }: StepResponse = isUnstored
-        ? {}
-        : await this.send(request.op, call.fields + request.fields);
+      const sent = isUnstored ? {} : this.send(request.op, call.fields + request.fields);
+      // In the same request, so that no retry of the task can reopen it.
+      if (isAbandoned && kind === "run")
+        await Promise.allSettled([sent, this.send("confirm", fieldsOf({ names: [name] }))]);
+      const { step = request.step }: StepResponse = await sent;
       if (!this.calls.has(call)) return;
       if (spec.rounds !== undefined) this.endRound(name, spec.rounds, !isUnstored);
       this.log.merge((spec.isCleanup ? { ...step, cleanup: true } : step) as StoredStep);
@@ -959,8 +1051,11 @@ export class StepExecution implements StepListener {
     // As in the cleanup, a loop goes on only after the outcomes and refusals of the other calls.
     if (this.phase === "probing")
       return kind === "loop" && !call.spec.isCleanup && !this.some((other) => other.isDeliverable);
+    // The cleanup of its own branch may be the stored step that follows.
+    if (this.mustEnd(call)) return true;
     if (this.isStopping && (kind === "run" || kind === "loop") && !this.isRefused(call))
       return false;
+    if (this.isHeld(call)) return false;
     if (call.step === undefined && this.leavesPath(call)) return false;
     if (rounds === undefined) return true;
     // The round's last calls must begin before its steps are dropped.
@@ -985,6 +1080,7 @@ export class StepExecution implements StepListener {
       if (!takesTurns || isCleanup !== call.isCompensation) return false;
       if (call.isBusy) return call.busySinceMs > sinceMs;
       if (!call.isDue) return isCleanup && this.isDeliverable(call);
+      if (this.mustEnd(call) || this.isHeld(call)) return false;
       // A checkpoint waits for the last calls of its round, which may wait for work.
       return kind === "loop" ? this.mayBegin(call) : !this.isRefused(call);
     });
@@ -1049,8 +1145,8 @@ export class StepExecution implements StepListener {
 
   /** This and `deliverAtOnce` spare a handler that does one thing at a time the turns of `advance`. */
   private startAtOnce(call: Call): boolean {
-    if (!this.isUsual || !call.isDue || !this.mayBegin(call) || this.needsConfirmation(call))
-      return false;
+    if (!this.isUsual || this.hasUnknownBranches || !call.isDue) return false;
+    if (!this.mayBegin(call) || this.needsConfirmation(call)) return false;
     if (this.calls.size > 1 && this.inTurn([call]).length === 0) return false;
     this.start(call);
     return true;
@@ -1164,8 +1260,10 @@ export class StepExecution implements StepListener {
 
   private async advanceCalls(): Promise<void> {
     if (this.loopError !== null) return this.failWith(this.loopError.message);
+    if (this.hasUnknownBranches) return this.findAbandoned();
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
-    const due = this.inTurn([...this.calls].filter((call) => call.isDue && this.mayBegin(call)));
+    const isDue = (call: Call) => (call.isDue || this.mustEnd(call)) && this.mayBegin(call);
+    const due = this.inTurn([...this.calls].filter(isDue));
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
       return this.changed();
@@ -1276,7 +1374,7 @@ export class StepExecution implements StepListener {
   /** Nothing can begin or be delivered. Gives up the task, unless the handler is working. */
   private async rest(): Promise<void> {
     if (this.phase === "probing" || this.deferrals > 0 || this.some((call) => call.isBusy)) return;
-    const isBlocked = this.some((call) => call.isDue);
+    const isBlocked = this.some((call) => call.isDue && !this.isHeld(call));
     const waiting = [...this.calls].filter((call) => call.isWaiting);
     if (!isBlocked && !waiting.some((call) => this.waitsFor(call))) return;
     if (isBlocked && this.isStopping) {
@@ -1355,7 +1453,7 @@ export class StepExecution implements StepListener {
 
   private advanceParked(): void {
     const isNew = (call: Call) =>
-      call.isDue ||
+      (call.isDue && !this.isHeld(call)) ||
       this.isDeliverable(call) ||
       (this.isWanted(call) && !this.suspendedOn?.has(call.spec.name));
     if (this.some(isNew) || this.loopError !== null) this.resume();

@@ -514,7 +514,7 @@ async function loop(
     error instanceof FailTask && isUnstorableError(error.message)
       ? execution.failLoop(error, promise)
       : Promise.reject(error);
-  const stored = await execution.enterLoop(name, promise);
+  const stored = await execution.enterLoop(name, promise, isCleanup);
   let step: Pick<StoredStep, "state" | "rounds" | "result">;
   try {
     const json = stored ? undefined : stepValueJson(name, "state", initial);

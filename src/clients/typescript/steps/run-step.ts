@@ -5,10 +5,10 @@ import type { QuorumQError } from "../errors.ts";
 import { emitWarning } from "../host.ts";
 import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
+import { callAsStep } from "./awaiters.ts";
 import type { Call, StepRequest } from "./call.ts";
 import type { StepExecution, Work } from "./execution.ts";
 import { hasOutputText, type StepLink } from "./link.ts";
-import { callAsStep } from "./nesting.ts";
 import { type AttemptRules, failureFieldsOf, stepValueJson } from "./outcome-fields.ts";
 
 class Attempt implements Work {

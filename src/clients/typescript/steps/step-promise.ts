@@ -13,6 +13,7 @@
  * Any other subscription counts as a dependency, such as that of an async function that has lost a race.
  * This is a subclass because overriding `then` on an instance would slow down all promises in V8.
  */
+import { endsAtRejectedAll } from "./awaiters.ts";
 
 type Callback = ((value: never) => unknown) | null | undefined;
 
@@ -43,10 +44,11 @@ export function observeRaces(): void {
       apply(original, self, args: [unknown]) {
         const race: Promise<unknown> = Reflect.apply(original, self, args);
         const [elements] = args;
-        if (Array.isArray(elements) || elements instanceof Set)
-          for (const one of elements) if (one instanceof StepPromise) StepPromise.enter(one, race);
+        const given = Array.isArray(elements) || elements instanceof Set ? [...elements] : [];
+        const steps = given.filter((one) => one instanceof StepPromise);
         if (latest) StepPromise.noteRace(latest);
-        return race;
+        // Beside a second subscriber of the race, `isAbandoned` could not follow it.
+        return steps.length === 0 ? race : StepPromise.enter(steps, race);
       },
     });
     Reflect.set(Promise, name, observed);
@@ -58,7 +60,8 @@ export class StepPromise extends Promise<unknown> {
   readonly #reject: (error: unknown) => void;
   readonly #onSubscribe: () => void;
   readonly #subscriptions: Subscription[] = [];
-  #source: Promise<unknown> | undefined;
+  /** What is called when it settles; undefined unless it follows a source and is pending. */
+  #watchers: (() => void)[] | undefined;
   #awaits = 0;
   #precedesRace = false;
   /** The callback that receives the outcome; null while the promise is pending. */
@@ -130,15 +133,15 @@ export class StepPromise extends Promise<unknown> {
     );
   }
 
-  /** Ends the latest subscription of a promise when the race that has made it is decided. */
-  static enter(promise: StepPromise, race: Promise<unknown>): void {
-    const resolve = promise.#subscriptions.at(-1)?.onFulfilled;
-    if (!resolve) return;
-    const end = () => {
-      spent.add(resolve);
-      promise.#onSubscribe();
-    };
-    race.then(end, end);
+  /** Returns a promise like `race`, and ends the subscriptions that it has made once it is decided. */
+  static async enter(promises: readonly StepPromise[], race: Promise<unknown>): Promise<unknown> {
+    const resolvers = promises.map((one) => one.#subscriptions.at(-1)?.onFulfilled);
+    try {
+      return await race;
+    } finally {
+      for (const resolve of resolvers) if (resolve) spent.add(resolve);
+      for (const one of promises) one.#onSubscribe();
+    }
   }
 
   /**
@@ -150,23 +153,30 @@ export class StepPromise extends Promise<unknown> {
     source: Promise<unknown>,
     errorOf?: (error: unknown) => unknown,
   ): void {
-    promise.#source = source;
-    source.then(
+    promise.#watchers ??= [];
+    const recorded = source.then(
       (value) => {
         promise.#record("onFulfilled");
-        promise.#resolve(value);
+        return value;
       },
       (error: unknown) => {
         promise.#record("onRejected");
         if (errorOf) promise.catch(ignore);
-        promise.#reject(errorOf ? errorOf(error) : error);
+        throw errorOf ? errorOf(error) : error;
       },
     );
+    // A stack continues from one promise to another only through its own functions.
+    recorded.then(promise.#resolve, promise.#reject);
   }
 
-  /** Returns a promise that settles with the given one, and whose subscribers do not count. */
-  static sourceOf(promise: StepPromise): Promise<unknown> | undefined {
-    return promise.#source;
+  /** Returns whether a promise may still settle, and then calls a function that is no subscriber. */
+  static watch(promise: StepPromise, onSettled: () => void): boolean {
+    return promise.#watchers?.push(onSettled) !== undefined;
+  }
+
+  /** Resolves to whether a pending promise is in a branch that a rejected `Promise.all` has left behind. */
+  static isAbandoned(promise: StepPromise): Promise<boolean> {
+    return endsAtRejectedAll(promise.#resolve);
   }
 
   /** Rejects a promise that follows a source which never settles. */
@@ -177,6 +187,8 @@ export class StepPromise extends Promise<unknown> {
   #record(outcome: Outcome): void {
     this.#outcome = outcome;
     for (const subscription of this.#subscriptions) markSpent(subscription, outcome);
+    for (const watcher of this.#watchers ?? []) watcher();
+    this.#watchers = undefined;
   }
 
   // biome-ignore lint/suspicious/noThenProperty: a Promise subclass, which records its subscribers

@@ -17,6 +17,12 @@ import { gate, itemError, realWork, type Setup, shorten, startTask } from "./har
 const decline = () => Promise.reject(new FailTask("no"));
 const down = () => Promise.reject(new Error("down"));
 
+/** A second subscriber keeps a worker from seeing that a branch is abandoned, so it only takes turns. */
+function hidden<Value>(branch: Promise<Value>) {
+  branch.catch(() => undefined);
+  return branch;
+}
+
 async function rent(step: StepCalls, effects: string[]) {
   await step.run("hold", () => effects.push("hold"));
   try {
@@ -194,7 +200,7 @@ describe("a compensation around branches", () => {
           await step.run("ship", () => effects.push("ship"));
         };
         try {
-          await Promise.all([buy(), reserve(step)]);
+          await Promise.all([hidden(buy()), reserve(step)]);
         } catch (error) {
           caught.open();
           await step.cleanup.run("refund", () => effects.push("refund"));
@@ -224,7 +230,7 @@ describe("a compensation around branches", () => {
         return step.run("charge", () => effects.push("charge"));
       });
       const refund = () => step.cleanup.run("refund", () => effects.push("refund"));
-      return Promise.all([other, Promise.all([charge, reserve]).catch(refund)]);
+      return Promise.all([other, Promise.all([hidden(charge), reserve]).catch(refund)]);
     });
     await handle.result();
     assert.deepEqual(effects, ["charge", "refund"]);
@@ -236,7 +242,7 @@ describe("a compensation around branches", () => {
     const { handle } = await startTask(t, async ({ step }) => {
       const buy = undoing.opened.then(() => step.run("ship", () => effects.push("ship")));
       try {
-        await Promise.all([buy, step.run("reserve", decline)]);
+        await Promise.all([hidden(buy), step.run("reserve", decline)]);
       } catch (error) {
         await step.cleanup.loop("items", 0, async (item, { step, done }) => {
           await step.run("undo", () => {
@@ -265,7 +271,7 @@ describe("a compensation around branches", () => {
           effects.push("charge");
         });
       };
-      await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+      await Promise.all([hidden(buy()), step.run("reserve", decline)]).catch(() =>
         step.cleanup.loop("outer", 0, async (_, { step, done }) => {
           entered.open();
           await charging.opened;
@@ -296,7 +302,7 @@ describe("a compensation around branches", () => {
           effects.push("ship");
         });
       };
-      await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+      await Promise.all([hidden(buy()), step.run("reserve", decline)]).catch(() =>
         step.cleanup.loop("items", 0, async (item, { step, done }) => {
           if (item === 0) {
             entered.open();

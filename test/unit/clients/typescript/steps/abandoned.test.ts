@@ -1,0 +1,250 @@
+/** A cleanup step ends the work that a rejected `Promise.all` has left behind. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import {
+  defineTask,
+  FailTask,
+  type HandlerContext,
+  type StepCalls,
+} from "../../../../../src/clients/typescript/index.ts";
+import { runHandler } from "../../../../../src/testing/index.ts";
+import { gate, realWork, startTask } from "./harness.ts";
+
+const decline = () => Promise.reject(new FailTask("no"));
+
+function shop() {
+  const effects: string[] = [];
+  const effect = (name: string) => () => void effects.push(name);
+  const charge = effect("charge");
+  const payment = defineTask({
+    name: "payment",
+    handler: async (_: object, { step }) => {
+      await step.sleep("queue", "1m");
+      await step.run("charge", charge);
+    },
+    onCancel: async (_: object, { step }) => {
+      await step.sleep("grace", "5s");
+      effects.push("void");
+    },
+  });
+  const flaky = ({ attempt }: { attempt: number }) =>
+    attempt === 1 ? Promise.reject(new Error("down")) : charge();
+  const branches: Record<string, (step: StepCalls) => Promise<unknown>> = {
+    "a later attempt": (step) => step.run("charge", flaky, { backoffSeconds: 60 }),
+    "a step after a wait": async (step) => {
+      await step.sleep("queue", "1m");
+      await step.run("charge", charge);
+    },
+    "a chained step": (step) => step.sleep("queue", "1m").then(() => step.run("charge", charge)),
+    "a step of an inner Promise.all": (step) =>
+      Promise.all(new Map([[1, step.run("charge", flaky, { backoffSeconds: 60 })]]).values()),
+    "a step of a loop": (step) =>
+      step.loop("items", 0, async (_, { step, done }) => {
+        await step.sleep("queue", "1m");
+        return done(await step.run("charge", charge));
+      }),
+    "a later child": async (step) => {
+      await step.sleep("first", "1m");
+      await step.invoke(payment, {});
+    },
+    "an attempt in a race": (step) =>
+      Promise.race([step.run("charge", flaky, { backoffSeconds: 60 }), step.sleep("limit", "1h")]),
+    "a later child that nothing awaits": async (step) => {
+      await step.sleep("first", "1m");
+      await step.invoke(payment, {}).id;
+    },
+    "a running child": (step) => step.invoke(payment, {}),
+  };
+  return { effects, effect, payment, branches };
+}
+
+const failures: Record<string, (step: StepCalls) => Promise<unknown>> = {
+  "a step": (step) => step.sleep("a", "1s").then(() => step.run("reserve", decline)),
+  "other code": (step) => step.sleep("a", "1s").then(decline),
+};
+
+for (const parkedExecutions of [0, 100])
+  for (const [cause, fail] of Object.entries(failures))
+    describe(`after an error of ${cause} (${parkedExecutions} parked), no refund is followed by`, () => {
+      for (const name of Object.keys(shop().branches))
+        test(name, async (t) => {
+          const { effects, effect, payment, branches } = shop();
+          const handler = async ({ step }: HandlerContext) => {
+            try {
+              return await Promise.all([branches[name]?.(step), fail(step)]);
+            } catch {
+              await step.cleanup.run("refund", effect("refund"));
+              await step.sleep("cool off", "1h");
+              await step.run("notify", effect("notify"));
+              return "refunded";
+            }
+          };
+          const { advance, handle } = await startTask(t, handler, {
+            others: [payment],
+            worker: { parkedExecutions, concurrency: 1 },
+          });
+          await advance("2h");
+          assert.equal(await handle.result(), "refunded");
+          const voided = name === "a running child" ? ["void"] : [];
+          assert.deepEqual(effects, [...voided, "refund", "notify"]);
+        });
+    });
+
+test("a refund after a cancel waits for the cleanup of a parallel child", async (t) => {
+  const { effects, effect, payment } = shop();
+  const handler = ({ step }: HandlerContext) =>
+    Promise.all([step.invoke(payment, {}), step.waitFor("approval")]).finally(() =>
+      step.cleanup.run("refund", effect("refund")),
+    );
+  const { advance, drain, handle } = await startTask(t, handler, { others: [payment] });
+  await drain();
+  await handle.cancel();
+  await advance("1h");
+  assert.deepEqual([(await handle.get()).state, ...effects], ["canceled", "void", "refund"]);
+});
+
+test("a running attempt counts, and its branch gets `canceled` next and compensates", async (t) => {
+  const { effects, effect } = shop();
+  const caught = gate();
+  const handler = async ({ step }: HandlerContext) => {
+    const buy = async () => {
+      await step.run("charge", () => caught.opened.then(realWork).then(effect("charge")));
+      await step.run("ship", effect("ship")).catch(async (error) => {
+        await step.cleanup.run("unpack", effect(`unpack ${error.code}`));
+      });
+    };
+    await Promise.all([buy(), step.run("reserve", decline)]).catch(() => {
+      caught.open();
+      return step.cleanup.run("refund", effect("refund"));
+    });
+  };
+  const { handle, client } = await startTask(t, handler);
+  await handle.result();
+  assert.deepEqual([effects.shift(), effects.sort()], ["charge", ["refund", "unpack canceled"]]);
+  assert.match(JSON.stringify(await client.tasks.getLog(handle.id)), /ship.{1,2} is canceled/u);
+});
+
+test("a branch that is outside steps at the refund does no further work", async () => {
+  const { effects, effect } = shop();
+  const refunded = gate();
+  const job = defineTask({
+    name: "job",
+    handler: async (_: object, { step }) => {
+      const buy = () => refunded.opened.then(() => step.run("charge", effect("charge")));
+      await Promise.all([buy(), decline()]).catch(() =>
+        step.cleanup.run("refund", effect("refund")),
+      );
+      refunded.open();
+      await step.run("notify", realWork);
+    },
+  });
+  await runHandler(job, {});
+  assert.deepEqual(effects, ["refund"]);
+});
+
+test("other orders, and a Promise.all that has not rejected, continue", async (t) => {
+  const { effects, effect } = shop();
+  const later = (step: StepCalls, name: string) =>
+    step.sleep(`before ${name}`, "1m").then(() => step.run(name, effect(name)));
+  const { advance, handle } = await startTask(t, async ({ step }) => {
+    const order = (id: string) =>
+      Promise.all([
+        later(step, `charge ${id}`),
+        step.run(`reserve ${id}`, id === "a" ? decline : realWork),
+      ]).catch(() => step.cleanup.run(`refund ${id}`, effect(`refund ${id}`)));
+    const audits = Promise.all([later(step, "audit")]);
+    await Promise.all([order("a"), order("b")]);
+    await audits;
+  });
+  await advance("1h");
+  await handle.result();
+  assert.deepEqual(effects.sort(), ["audit", "charge b", "refund a"]);
+});
+
+test("the branches of a later Promise.all without a cleanup continue", async (t) => {
+  const { effects, effect, branches } = shop();
+  const { advance, handle } = await startTask(t, async ({ step }) => {
+    await Promise.all([branches["a later attempt"]?.(step), step.run("reserve", decline)]).catch(
+      () => step.cleanup.run("refund", effect("refund")),
+    );
+    const mail = step.sleep("wait", "1s").then(() => step.run("mail", effect("mail")));
+    await Promise.all([mail, step.run("sms", decline)]).catch(() => step.sleep("end", "1m"));
+  });
+  await advance("1h");
+  await handle.result();
+  assert.deepEqual(effects, ["refund", "mail"]);
+});
+
+test("a worker that stops leaves the refund to the next, without the charge's backoff", async (t) => {
+  const { effects, effect, branches } = shop();
+  const [caught, stopping] = [gate(), gate()];
+  const { drain, handle, worker, client, job } = await startTask(t, ({ step }) =>
+    Promise.all([
+      branches["a later attempt"]?.(step),
+      step.run("reserve", () => realWork().then(decline)),
+    ]).catch(async () => {
+      caught.open();
+      await stopping.opened;
+      await step.cleanup.run("refund", effect("refund"));
+    }),
+  );
+  await caught.opened;
+  const stopped = worker.stop();
+  stopping.open();
+  await stopped;
+  await client.createWorker({ tasks: [job] }).start();
+  await drain();
+  assert.deepEqual([(await handle.get()).state, ...effects], ["completed", "refund"]);
+});
+
+test("a branch that ignores every error fails its task", async (t) => {
+  const { effects, effect, payment } = shop();
+  const handler = async ({ step }: HandlerContext) => {
+    const insist = async () => {
+      await step.sleep("first", "1s");
+      for (let i = 0; ; i++) await step.invoke(payment, {}, { name: `${i}` }).catch(() => null);
+    };
+    await Promise.all([insist(), step.run("reserve", decline)]).catch(() =>
+      step.cleanup.run("refund", effect("refund")),
+    );
+    await step.waitFor("never");
+  };
+  const { advance, handle } = await startTask(t, handler, { others: [payment] });
+  await advance("1h");
+  await assert.rejects(handle.result(), { state: "failed" });
+  assert.deepEqual(effects, ["refund"]);
+});
+
+test("a retry of the task does not run a step that was ended during the refund", async (t) => {
+  const { effects, effect } = shop();
+  const [refunding, refused] = [gate(), gate()];
+  const { handle, client } = await startTask(t, ({ step }) => {
+    const buy = () => refunding.opened.then(() => step.run("charge", effect("charge")));
+    const branch = buy().finally(refused.open);
+    return Promise.all([branch, step.run("reserve", decline)]).finally(() =>
+      step.cleanup.run("refund", () => {
+        refunding.open();
+        return refused.opened.then(effect("refund"));
+      }),
+    );
+  });
+  await assert.rejects(handle.result());
+  await assert.rejects(client.tasks.retry(handle.id), { code: "precondition_failed" });
+  assert.deepEqual(effects, ["refund"]);
+});
+
+test("a step that an abandoned branch begins for another, as in a limiter, runs", async (t) => {
+  const { effects, effect, branches } = shop();
+  const { advance, handle } = await startTask(t, async ({ step }) => {
+    const { promise: shipped, resolve } = Promise.withResolvers<void>();
+    const buy = () =>
+      branches["a later attempt"]?.(step).finally(() => resolve(step.run("ship", effect("ship"))));
+    await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+      step.cleanup.run("refund", effect("refund")),
+    );
+    await shipped;
+  });
+  await advance("1h");
+  await handle.result();
+  assert.deepEqual(effects.sort(), ["refund", "ship"]);
+});
