@@ -1450,6 +1450,8 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    # A poll could reveal it first.
+    @mock.patch.multiple(_step_execution, _CANCEL_POLL_SECONDS=3600, _POLL_SECONDS=3600)
     def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
         effects = []
 
@@ -1464,8 +1466,10 @@ class AsyncStepTest(StepCase):
 
             async def fail():
                 await step.run("hold", lambda: None)
-                await asyncio.to_thread(self.client.tasks.cancel, context.task.id)
-                raise ConnectionError
+                # In the replay, a second error would race with the other branch's.
+                if not effects:
+                    await asyncio.to_thread(self.client.tasks.cancel, context.task.id)
+                    raise ConnectionError
 
             await asyncio.gather(use(), fail())
 
@@ -1953,7 +1957,7 @@ class AsyncStepTest(StepCase):
 
         async def handler(payload, context):
             step, (form, combinator) = context.step, payload.split("/")
-            trail = trails.setdefault(payload, [])
+            trail, caught = trails.setdefault(payload, []), asyncio.Event()
 
             def charge(call):
                 if form == "attempt" and call.attempt == 1:
@@ -1963,6 +1967,8 @@ class AsyncStepTest(StepCase):
             async def buy():
                 if form.startswith("later"):
                     await step.wait_for("refunded")
+                elif form == "next step":
+                    await step.run("quote", caught.wait)
                 if form.endswith("child"):
                     await step.invoke(children, payload)
                 await step.run("charge", charge)
@@ -1981,6 +1987,7 @@ class AsyncStepTest(StepCase):
                     else:
                         await asyncio.gather(buy(), reserve())
                 except Exception:
+                    asyncio.get_running_loop().call_soon(caught.set)
                     await step.cleanup.run("refund", lambda: trail.append("refund"))
 
             async def other_order():
@@ -1993,7 +2000,7 @@ class AsyncStepTest(StepCase):
         def script():
             forms = ["attempt", "later step", "later child", "child"]
             names = [f"{form}/{one}" for form in forms for one in ["gather", "nested", "group"]]
-            handles = {name: self.enqueue(name) for name in names}
+            handles = {name: self.enqueue(name) for name in [*names, "next step/gather"]}
             until(lambda: len(begun) == 3)
             for name, handle in handles.items():
                 handle.signal("begun")

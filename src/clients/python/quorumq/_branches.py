@@ -165,7 +165,10 @@ class Tasks:
         return any(_is_left_by_gather(one) for one in self._tasks() if one is not self._root)
 
     def end_gathered(self) -> bool:
-        self._abandoned = set(filter(_is_left_by_gather, self._tasks()))
+        # Unlike `_tasks`, these include the branches whose steps are running.
+        tasks = asyncio.all_tasks()
+        own = (one for one in tasks if one.get_context().get(current_attempt) is self._state)
+        self._abandoned = set(filter(_is_left_by_gather, own))
         return bool(self._abandoned)
 
     def abandoned(self) -> Collection[object]:
