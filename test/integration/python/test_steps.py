@@ -1438,10 +1438,13 @@ class AsyncStepTest(StepCase):
                 await charging.wait()
                 return current.done(await current.step.loop("inner", 0, inner))
 
+            # As a branch of `gather`, it would not begin its charge.
+            bought = asyncio.create_task(buy())
             try:
-                await asyncio.gather(buy(), step.run("reserve", lambda: throw(FailTask("no"))))
+                await step.run("reserve", lambda: throw(FailTask("no")))
             except FailTask:
                 await step.cleanup.loop("outer", 0, outer)
+                await bought
                 raise
 
         def script():
@@ -1450,8 +1453,10 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
-    # A poll could reveal it first.
-    @mock.patch.multiple(_step_execution, _CANCEL_POLL_SECONDS=3600, _POLL_SECONDS=3600)
+    # A poll could reveal it first, and so could the delivery that follows a suspension.
+    @mock.patch.multiple(
+        _step_execution, _CANCEL_POLL_SECONDS=3600, _POLL_SECONDS=3600, _WORK_SECONDS=3600
+    )
     def test_a_branch_compensates_if_the_report_of_an_error_reveals_a_cancel(self):
         effects = []
 
