@@ -248,3 +248,26 @@ test("a step that an abandoned branch begins for another, as in a limiter, runs"
   await handle.result();
   assert.deepEqual(effects.sort(), ["refund", "ship"]);
 });
+
+describe("a refund that waits for the cleanup of a child runs once after", () => {
+  type Task = Awaited<ReturnType<typeof startTask>>;
+  const actions: Record<string, (task: Task) => Promise<unknown>> = {
+    "an edit": ({ client, handle }) => client.tasks.update(handle.id, { payload: { note: 1 } }),
+    "a cancel": ({ handle }) => handle.cancel(),
+    "a purge of the child": ({ client }) => client.queues.purge("payment", { states: ["waiting"] }),
+  };
+  for (const [name, act] of Object.entries(actions))
+    test(name, async (t) => {
+      const { effects, effect, payment } = shop();
+      const handler = ({ step }: HandlerContext) =>
+        Promise.all([step.invoke(payment, {}), failures["a step"]?.(step)]).catch(() =>
+          step.cleanup.run("refund", effect("refund")),
+        );
+      const task = await startTask(t, handler, { others: [payment] });
+      await task.advance("3s");
+      assert.deepEqual([(await task.handle.get()).waitsFor, ...effects], ["child"]);
+      await act(task);
+      await task.advance("1h");
+      assert.deepEqual(effects, name === "a purge of the child" ? ["refund"] : ["void", "refund"]);
+    });
+});
