@@ -23,7 +23,7 @@ import {
 import { exceptionOf } from "../clients/typescript/worker/exception.ts";
 import type { WorkerTask } from "../clients/typescript/worker/worker-task.ts";
 import { applyChunk } from "../common/base/task/output.ts";
-import type { StepOp } from "../common/base/task/steps.ts";
+import { abandonedText, type StepOp } from "../common/base/task/steps.ts";
 import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 /** An item of `POST /tasks/steps`. */
@@ -49,7 +49,7 @@ interface Item extends Pick<StoredStep, "name" | "result" | "error" | "exception
 const postponementsMax = 1000;
 
 const cleanedUp = Symbol("cleanedUp");
-const beginningOps = new Set<StepOp>(["fail", "sleep", "wait", "wait_batch", "invoke"]);
+const beginningOps = new Set<StepOp>(["fail", "sleep", "wait", "wait_batch", "invoke", "refuse"]);
 
 /** The output of `runHandler`. */
 export class MemoryOutput implements OutputSink {
@@ -204,6 +204,8 @@ export class MemorySteps implements StepLink {
       }
       case "invoke":
         return this.finish({ name, kind: "child", childId: name, ...(await this.invoke(item)) });
+      case "refuse":
+        return this.finish({ name, kind: "child", state: "failed", error: abandonedText });
       case "finish":
         if (item.hasBranches) this.beginEnding();
         return {};

@@ -26,6 +26,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(776298124));
   // A retry reopened a step that a cleanup had ended.
   await assertAgrees(await runSeed(200469));
+  // The refusal of an abandoned child had no place among the outcomes.
+  await assertAgrees(await runSeed(420621033));
 });
 
 const calm: Trial = {

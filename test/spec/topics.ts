@@ -447,6 +447,7 @@ const stepNames = {
   sleep: ["s", "z"],
   wait: ["v", "w", "c/0/v"],
   invoke: ["i", "j", "k"],
+  refuse: ["i", "r"],
 };
 
 type StepOp = keyof typeof stepNames;
@@ -480,6 +481,7 @@ function stepItem(g: Generator, task: Task, op: StepOp) {
       },
     wait: () => ({ signal: g.maybe(0.5, "v"), timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3) }),
     invoke: () => ({ task: g.taskFields(), timeoutSeconds: g.maybe(0.2, 0.1, 0.5) }),
+    refuse: () => ({}),
   };
   return { op, name, cleanup, ...fields[op]() };
 }
@@ -593,6 +595,7 @@ const steps: Topic = {
         ),
     ],
     [22, (g) => onSteps(g, (task) => waits(g, task))],
+    [2, (g) => onSteps(g, (task) => [stepItem(g, task, "refuse")])],
     [4, (g) => onSteps(g, () => [{ op: "load" }])],
     [5, takeSignal],
     [

@@ -2019,6 +2019,44 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script, others=[task(children)(payment)])
 
+    def test_a_refused_child_that_has_won_a_race_wins_it_in_a_replay(self):
+        winners, refunding, decided = [], asyncio.Event(), asyncio.Event()
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def pay():
+                await refunding.wait()
+                await asyncio.sleep(0.1)  # Work outside steps, which a replay must wait for.
+                await step.invoke(new_queue(), {}, name="pay")
+
+            async def buy():
+                limit = asyncio.ensure_future(step.wait_for("limit"))
+                branch = asyncio.ensure_future(pay())
+                await asyncio.wait([limit, branch], return_when=asyncio.FIRST_COMPLETED)
+                winners.append(branch.exception().code if branch.done() else "limit")
+                decided.set()
+
+            async def refund():
+                refunding.set()
+                await decided.wait()
+
+            try:
+                await asyncio.gather(buy(), step.run("reserve", lambda: throw(FailTask("no"))))
+            except FailTask:
+                await step.cleanup.run("refund", refund)
+            await step.wait_for("end")
+
+        def script():
+            handle = self.enqueue()
+            until(lambda: winners and handle.get().state == "waiting")
+            handle.signal("limit")
+            handle.signal("end")
+            handle.result(DEADLINE)
+
+        self.run_with(handler, script)
+        self.assertEqual(winners, ["canceled", "canceled"])
+
     def test_an_abandoned_step_is_not_repeated_after_a_crash_and_a_cancel(self):
         trail = []
 

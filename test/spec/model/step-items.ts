@@ -98,6 +98,9 @@ function begin(call: ItemCall, step: TaskStep): Expected {
     if (timeoutSeconds !== undefined) step.timeoutMs = toMs(timeoutSeconds);
     const code = createChild(model, task, step, fields);
     if (code) return { code };
+  } else if (op === "refuse") {
+    finishStep(model, step, "failed");
+    step.error = "a cleanup has begun after the failure of a parallel branch";
   }
   add(task, step);
   return show(call, step);
@@ -189,6 +192,7 @@ const stepOps = {
   wait: ["signal", begin],
   take: ["signal", take],
   invoke: ["child", begin],
+  refuse: ["child", begin],
   cancel: ["child", cancel],
   checkpoint: ["loop", checkpoint],
 } as const;

@@ -50,7 +50,7 @@ from ._schema import Schema
 from ._settlement import is_shutdown
 from ._step_errors import Origin, restore_error, with_origin
 from ._step_execution import StepAttempt, StepExecution, ended_round, unstorable
-from ._step_log import Call, Item, Withdrawn, round_prefix
+from ._step_log import ABANDONED, Call, Item, Withdrawn, round_prefix
 from ._values import decode_value, encode_value
 
 logger = logging.getLogger("quorumq.worker")
@@ -496,6 +496,9 @@ def _result_of(child: Child, step: Json) -> Any:
     """Uses only the step, which is the same in every execution. The child may have changed."""
     if step["state"] == "completed":
         return _decode(child.result_schema, step)
+    origin = Origin(child.call.name, child.call.is_cleanup)
+    if "childId" not in step and step.get("error") == ABANDONED:
+        raise with_origin(QuorumQError("canceled", ABANDONED), origin)
     record = {
         "id": step.get("childId", ""),
         "queue": child.queue,
@@ -507,7 +510,6 @@ def _result_of(child: Child, step: Json) -> Any:
         **{name: step[name] for name in ("error", "exception") if name in step},
         **dict.fromkeys(("priority", "attempts", "maxAttempts"), 0),
     }
-    origin = Origin(child.call.name, child.call.is_cleanup)
     raise with_origin(TaskFailedError(parse_task(record)), origin)
 
 

@@ -34,7 +34,16 @@ from ._pipeline import Pipeline
 from ._records import Json, Task, data_of
 from ._settlement import ABANDON, Settlement, failure, fields_of_failed_step
 from ._step_errors import Origin, with_origin
-from ._step_log import Call, Item, StepLog, Withdrawn, has_finished, is_untaken, round_prefix
+from ._step_log import (
+    ABANDONED,
+    Call,
+    Item,
+    StepLog,
+    Withdrawn,
+    has_finished,
+    is_untaken,
+    round_prefix,
+)
 
 logger = logging.getLogger("quorumq.worker")
 
@@ -65,7 +74,6 @@ _EXCLUSIVE_SECONDS = 30
 _ANNOUNCED_LEAD_MS = 100
 _ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
 _UNSTORABLE = "has run, but its value cannot be stored"
-_ABANDONED = "a cleanup has begun after the failure of a parallel branch"
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
 # The errors after which the server may accept the same item later.
@@ -676,21 +684,20 @@ class StepExecution:
         return is_open and self.log.ending is None
 
     def _end_abandoned(self, call: Call) -> None:
-        """The refusal of a child is not stored. A replay repeats it, because new work waits for the
-        cleanup step."""
-        error = QuorumQError("canceled", _ABANDONED)
-        text = f"the step {call.name!r} is canceled, because {_ABANDONED}"
+        """Every end is stored, because it may decide a race."""
+        error = QuorumQError("canceled", ABANDONED)
+        text = f"the step {call.name!r} is canceled, because {ABANDONED}"
         self._report_refusal(text)
         if self._reported_refusals > 2 * _STEPS_MAX:
             # A loop that ignores every error would never end.
             advice = "but its own branch keeps calling steps; raise that error again"
             return self._reject(call, self.fail(f"{text}, {advice}"))
-        if call.kind == "child" and call.step is None:
-            return self._reject(call, with_origin(error, Origin()))
         call.is_busy, call.busy_since = True, time.monotonic()
         if call.kind == "run":
             fields = {**_refusal_of(call).fields, **fields_of_failed_step(error), "maxAttempts": 1}
             self._store(call, Item("fail", fields), is_final=True)
+        elif call.step is None:
+            self._store(call, Item("refuse", {}), is_final=True)
         else:
             call.branch = "canceled"
             self._store(call, Item("cancel", {}, call.step))

@@ -13,6 +13,9 @@ from typing import Literal
 from . import _kit
 from ._records import Json
 
+ABANDONED = "a cleanup has begun after the failure of a parallel branch"
+"""It is also the error of a child's step that the operation `refuse` has stored."""
+
 
 def has_finished(step: Json) -> bool:
     """That includes a wait whose signal has not been taken yet."""

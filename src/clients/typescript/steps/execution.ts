@@ -18,7 +18,7 @@
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { parseTime } from "../../../common/base/rfc3339.ts";
-import { type StepOp, stepScopeSeparator } from "../../../common/base/task/steps.ts";
+import { abandonedText, type StepOp, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
 import { emitWarning } from "../host.ts";
 import { warnOnce } from "../logger.ts";
@@ -56,8 +56,6 @@ const refusalOf = ({ step }: Call): StepRequest => ({
   op: "fail",
   fields: fieldsOf({ attempt: step?.attempts ? step.attempts + 1 : undefined }),
 });
-
-const abandonedText = "a cleanup has begun after the failure of a parallel branch";
 
 /** The errors after which the server may accept the same item later. */
 const passingCodes = new Set(["rate_limited", "insufficient_storage", "overloaded", "upgrading"]);
@@ -286,23 +284,20 @@ export class StepExecution implements StepListener {
     return isOpen && this.log.ending === null;
   }
 
-  /**
-   * Returns the item that ends an abandoned call.
-   * @throws for a child that does not exist. A replay gets here again, because new work waits for the cleanup step.
-   */
+  /** Returns the item that ends an abandoned call. Every end is stored, because it may decide a race. */
   private endAbandoned(call: Call): StepRequest {
     const { name, kind } = call.spec;
-    const error = new QuorumQError("canceled", abandonedText);
     const text = `the step "${name}" is canceled, because ${abandonedText}`;
     if (++this.abandonedCalls <= reportedRefusalsMax) this.link.warn(text);
     // A loop that ignores every error would never end.
     if (this.abandonedCalls > 2 * constants.stepsPerTask)
       throw this.fail(`${text}, but its own branch keeps calling steps; rethrow that error`);
     if (kind === "run") {
+      const error = new QuorumQError("canceled", abandonedText);
       const failure = failureFieldsOf(this.link.taskId, name, error, { maxAttempts: 1 });
       return { op: "fail", fields: refusalOf(call).fields + failure };
     }
-    if (call.step === undefined) throw markStepError(error, noStep);
+    if (call.step === undefined) return { op: "refuse", fields: "" };
     call.branch = "canceled";
     call.leadMs = 0;
     return { op: "cancel", fields: "", step: call.step };
@@ -959,7 +954,7 @@ export class StepExecution implements StepListener {
       }
       const sent = isUnstored ? {} : this.send(request.op, call.fields + request.fields);
       // In the same request, so that no retry of the task can reopen it.
-      if (isAbandoned && kind === "run")
+      if (isAbandoned && request.op !== "cancel")
         await Promise.allSettled([sent, this.send("confirm", fieldsOf({ names: [name] }))]);
       const { step = request.step }: StepResponse = await sent;
       if (!this.calls.has(call)) return;

@@ -4,6 +4,7 @@ import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { constants } from "../../../common/base/constants/index.ts";
 import { backoffPolicies } from "../../../common/base/task/backoff-policies.ts";
 import { parseDuration } from "../../../common/base/task/duration.ts";
+import { abandonedText } from "../../../common/base/task/steps.ts";
 import { checkOptions, namesOf, secondsOfDuration } from "../check-options.ts";
 import { FailTask, invalidArgument, QuorumQError, TaskFailedError } from "../errors.ts";
 import { base64Bytes, emitWarning } from "../host.ts";
@@ -402,6 +403,8 @@ async function invoke(
   };
   const errorOf = (step: StoredStep) => {
     const origin = { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts: false };
+    if (step.childId === undefined && step.error === abandonedText)
+      return markStepError(new QuorumQError("canceled", abandonedText), origin);
     return markStepError(childErrorOf(step, queue, child.stack), origin);
   };
   const onStored = (stored: StoredStep) => {

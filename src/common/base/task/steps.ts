@@ -37,9 +37,13 @@ export const stepOps = [
   "resume",
   "finish",
   "wait_batch",
+  "refuse",
 ] as const;
 
 export type StepOp = (typeof stepOps)[number];
+
+/** Why the work of an abandoned branch ends. It is the error of a child's step that `refuse` has stored. */
+export const abandonedText = "a cleanup has begun after the failure of a parallel branch";
 
 /**
  * How a handler has ended, as `finish` reports it.

@@ -3,7 +3,7 @@
 import { decodeWith, encodeRow } from "../../../common/base/codec.ts";
 import { constants } from "../../../common/base/constants/index.ts";
 import { QueueError } from "../../../common/base/errors.ts";
-import { stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.ts";
+import { abandonedText, stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { retryBackoffMs } from "../../../engine/queue/backoff.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
 import { col } from "../../../engine/queue/state/block.ts";
@@ -26,7 +26,7 @@ import {
 } from "./entry.ts";
 import { failedStepOf, failureCodec, plainFailure, recordFailedAttempt } from "./failure.ts";
 import { consumeSignal, signalFor } from "./inbox.ts";
-import { beginBatchWait, invoke } from "./invoke.ts";
+import { beginBatchWait, invoke, refuseChild } from "./invoke.ts";
 import { decodeStepName } from "./names.ts";
 import type { TaskSteps } from "./state.ts";
 import { resume, stay, suspend } from "./suspension.ts";
@@ -96,6 +96,7 @@ export const stepChanges: Readonly<
   invoke: beginning(entryKind.child, (steps, change, step) =>
     invoke(steps, change, withTimeout(steps, change, step)),
   ),
+  refuse: beginning(entryKind.child, (steps, _, step) => refuseChild(steps, step, abandonedText)),
   cancel: onStep(entryKind.child, (steps, _, step) => {
     if (isNew(step)) return stepsHaveChanged;
     if (step.state === entryState.waiting)

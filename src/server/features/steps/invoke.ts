@@ -108,11 +108,8 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
   const plan = planChild(steps, change);
   if (plan instanceof QueueError) return plan;
   const { child, shard } = plan;
-  if (change.flags & changeFlags.isBatchHidden && !child.isSibling) {
-    const error = `the child was not created: ${ownerErrorMessages.not_found}`;
-    steps.finish(step, entryState.failed);
-    return steps.begin(step, failedOutcome(0, error).value);
-  }
+  if (change.flags & changeFlags.isBatchHidden && !child.isSibling)
+    return refuseChild(steps, step, `the child was not created: ${ownerErrorMessages.not_found}`);
   const blockKey = newBlockKey(state, child.uniqueKey === "" ? 7 : 8);
   const linkId = formatTaskAt({ blockKey, offset: 0 }, { ...state.home, shard });
   const ids = { taskId: linkId, linkId, senderId: taskIdAt(state, steps) };
@@ -130,6 +127,13 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
   steps.begin(step);
   indexLink(steps, linkId);
   return step;
+}
+
+/** Stores a child's step as failed, or as canceled if the task is ending, without creating the child. */
+export function refuseChild(steps: TaskSteps, step: StepEntry, error: string): StepEntry {
+  if (steps.refuses(step.flags)) return steps.begin(step);
+  steps.finish(step, entryState.failed);
+  return steps.begin(step, failedOutcome(0, error).value);
 }
 
 export function beginBatchWait(steps: TaskSteps, { flags }: StepChange, step: StepEntry) {

@@ -68,6 +68,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   take: new Set([...common, "name", "signalNumber", "discard"]),
   invoke: new Set([...beginning, "task", "timeoutSeconds"]),
   wait_batch: new Set([...beginning, "batchId", "timeoutSeconds"]),
+  refuse: new Set(beginning),
   cancel: new Set([...common, "name"]),
   checkpoint: new Set([...beginning, "rounds", "result", "done"]),
   confirm: new Set([...common, "names"]),

@@ -271,3 +271,70 @@ describe("a refund that waits for the cleanup of a child runs once after", () =>
       assert.deepEqual(effects, name === "a purge of the child" ? ["refund"] : ["void", "refund"]);
     });
 });
+
+test("a refused child that has won a race wins it in a replay", async (t) => {
+  const { effect, payment } = shop();
+  const winners: string[] = [];
+  const [refunding, decided] = [gate(), gate()];
+  const handler = async ({ step }: HandlerContext) => {
+    const buy = async () => {
+      const pay = () => refunding.opened.then(realWork).then(() => step.invoke(payment, {}));
+      const winner = await Promise.race([step.sleep("limit", "1m"), pay()]).catch(
+        ({ code }) => code,
+      );
+      winners.push(winner ?? "limit");
+      decided.open();
+    };
+    await Promise.all([buy(), step.run("reserve", decline)]).catch(() =>
+      step.cleanup.run("refund", () => {
+        refunding.open();
+        return decided.opened.then(effect("refund"));
+      }),
+    );
+    await step.sleep("cool off", "1h");
+  };
+  const { advance, handle } = await startTask(t, handler, { others: [payment] });
+  await advance("2h");
+  await handle.result();
+  assert.deepEqual(winners, ["canceled", "canceled"]);
+});
+
+describe("a new child of an abandoned branch throws `canceled`, and the branch compensates", () => {
+  function order() {
+    const { effects, effect, payment } = shop();
+    const refunding = gate();
+    const handler = async ({ step }: HandlerContext) => {
+      const buy = async () => {
+        await refunding.opened;
+        await step
+          .invoke(payment, {})
+          .catch(({ code }) => step.cleanup.run("undo", effect(`undo ${code}`)));
+      };
+      await Promise.all([buy(), step.run("reserve", decline)]).catch(async () => {
+        await step.cleanup.run("refund", refunding.open);
+        await step.cleanup.sleep("settle", "1m");
+      });
+    };
+    return { effects, handler, payment };
+  }
+
+  test("if a cancel overtakes its refusal", async (t) => {
+    const { effects, handler, payment } = order();
+    const task = await startTask(t, handler, {
+      others: [payment],
+      async intercept(items, forward) {
+        if (items.some(({ op }) => op === "refuse")) await task.handle.cancel();
+        return forward();
+      },
+    });
+    await task.advance("1h");
+    assert.deepEqual([(await task.handle.get()).state, ...effects], ["canceled", "undo canceled"]);
+  });
+
+  test("in runHandler", async () => {
+    const { effects, handler } = order();
+    const job = defineTask({ name: "job", handler: (_: object, context) => handler(context) });
+    await runHandler(job, {});
+    assert.deepEqual(effects, ["undo canceled"]);
+  });
+});
