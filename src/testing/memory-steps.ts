@@ -205,7 +205,13 @@ export class MemorySteps implements StepLink {
       case "invoke":
         return this.finish({ name, kind: "child", childId: name, ...(await this.invoke(item)) });
       case "refuse":
-        return this.finish({ name, kind: "child", state: "failed", error: abandonedText });
+        return this.finish({
+          name,
+          kind: "child",
+          state: "failed",
+          childState: "canceled",
+          error: abandonedText,
+        });
       case "finish":
         if (item.hasBranches) this.beginEnding();
         return {};

@@ -100,6 +100,7 @@ function begin(call: ItemCall, step: TaskStep): Expected {
     if (code) return { code };
   } else if (op === "refuse") {
     finishStep(model, step, "failed");
+    step.childState = "canceled";
     step.error = "a cleanup has begun after the failure of a parallel branch";
   }
   add(task, step);

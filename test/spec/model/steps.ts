@@ -174,7 +174,7 @@ function mayBeUndone(task: Task, later: readonly TaskStep[]): boolean {
 
 /** Returns whether one of the task's last steps could take effect a second time. */
 function needsRepeat(task: Task, later: readonly TaskStep[], isUndone: boolean): boolean {
-  if (later.some((one) => one.kind === "child" && !hasWorked(one))) return true;
+  if (later.some((one) => one.child && !hasWorked(one))) return true;
   const getsNewKey = (one: TaskStep) =>
     one.kind === "run" && isHandled(one) && task.ending?.isConfirmed;
   return !isUndone && later.some((one) => hasWorked(one) || getsNewKey(one));

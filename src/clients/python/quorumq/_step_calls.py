@@ -497,7 +497,7 @@ def _result_of(child: Child, step: Json) -> Any:
     if step["state"] == "completed":
         return _decode(child.result_schema, step)
     origin = Origin(child.call.name, child.call.is_cleanup)
-    if "childId" not in step and step.get("error") == ABANDONED:
+    if "childId" not in step and step.get("childState") == "canceled":
         raise with_origin(QuorumQError("canceled", ABANDONED), origin)
     record = {
         "id": step.get("childId", ""),

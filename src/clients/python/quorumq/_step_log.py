@@ -14,7 +14,6 @@ from . import _kit
 from ._records import Json
 
 ABANDONED = "a cleanup has begun after the failure of a parallel branch"
-"""It is also the error of a child's step that the operation `refuse` has stored."""
 
 
 def has_finished(step: Json) -> bool:

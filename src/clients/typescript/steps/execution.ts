@@ -156,6 +156,8 @@ export class StepExecution implements StepListener {
    * has effects, because a cleanup replays only a handler that has steps.
    */
   private isFirstStepUnreported = false;
+  /** Whether an item has contradicted the stored steps. It would do so under any later lease too. */
+  private isOutdated = false;
   private isStopping = false;
   /** The promises of the SDK that prevent a suspension, and those that also delay the next delivery. */
   private deferrals = 0;
@@ -804,6 +806,7 @@ export class StepExecution implements StepListener {
       return false;
     // The server does not know of the handler's steps, so a cleanup may have skipped it.
     if (this.isFirstStepUnreported) return false;
+    if (this.isOutdated) return false;
     const stored = new Map(steps.map((step) => [step.name, step]));
     return [...this.rounds].every(([name, round]) => (stored.get(name)?.rounds ?? 0) === round);
   }
@@ -901,8 +904,10 @@ export class StepExecution implements StepListener {
       const name = /^,"name":("(?:[^"\\]|\\.)*")/u.exec(fields)?.[1];
       this.fail(`${name ? `the step ${name}` : "a step"} cannot be stored: ${message}`);
       return true;
-    } else if (code === "precondition_failed") this.departure ??= { kind: "handBack" };
-    else if (passingCodes.has(code)) {
+    } else if (code === "precondition_failed") {
+      this.isOutdated = true;
+      this.departure ??= { kind: "handBack" };
+    } else if (passingCodes.has(code)) {
       const reason = `postponed until the server accepts a step: ${message}`;
       warnOnce(`step ${code}`, `step: a task is ${reason}`);
       const delaySeconds = constants.clientStepPostponeSeconds;

@@ -403,7 +403,7 @@ async function invoke(
   };
   const errorOf = (step: StoredStep) => {
     const origin = { name: step.name, isCleanup: scope.isCleanup, isOutOfAttempts: false };
-    if (step.childId === undefined && step.error === abandonedText)
+    if (step.childId === undefined && step.childState === "canceled")
       return markStepError(new QuorumQError("canceled", abandonedText), origin);
     return markStepError(childErrorOf(step, queue, child.stack), origin);
   };

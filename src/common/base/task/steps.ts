@@ -42,7 +42,7 @@ export const stepOps = [
 
 export type StepOp = (typeof stepOps)[number];
 
-/** Why the work of an abandoned branch ends. It is the error of a child's step that `refuse` has stored. */
+/** Why the work of an abandoned branch ends. */
 export const abandonedText = "a cleanup has begun after the failure of a parallel branch";
 
 /**

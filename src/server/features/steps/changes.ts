@@ -6,7 +6,7 @@ import { QueueError } from "../../../common/base/errors.ts";
 import { abandonedText, stepKinds, stepScopeSeparator } from "../../../common/base/task/steps.ts";
 import { retryBackoffMs } from "../../../engine/queue/backoff.ts";
 import { effectiveSettings } from "../../../engine/queue/rules.ts";
-import { col } from "../../../engine/queue/state/block.ts";
+import { col, taskState } from "../../../engine/queue/state/block.ts";
 import { addToBacklog } from "./backlog.ts";
 import { changeFlags, type StepChange, type StepRetry, stepsHaveChanged } from "./change.ts";
 import { cancelChild, releaseStep } from "./children.ts";
@@ -96,7 +96,9 @@ export const stepChanges: Readonly<
   invoke: beginning(entryKind.child, (steps, change, step) =>
     invoke(steps, change, withTimeout(steps, change, step)),
   ),
-  refuse: beginning(entryKind.child, (steps, _, step) => refuseChild(steps, step, abandonedText)),
+  refuse: beginning(entryKind.child, (steps, _, step) =>
+    refuseChild(steps, step, taskState.canceled, abandonedText),
+  ),
   cancel: onStep(entryKind.child, (steps, _, step) => {
     if (isNew(step)) return stepsHaveChanged;
     if (step.state === entryState.waiting)

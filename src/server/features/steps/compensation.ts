@@ -262,7 +262,7 @@ export function checkRepeating(
     failuresActedOn(steps, dropped).filter(({ kind }) => kind === entryKind.run),
   );
   const work = dropped.filter(
-    (step) => hasWorked(step) || failures.has(step) || step.kind === entryKind.child,
+    (step) => hasWorked(step) || failures.has(step) || (step.child && step.subject !== ""),
   );
   if (work.length === 0) return null;
   if (!isFinished(steps.block.get(col.STATE, steps.offset))) return needsRepeat(work, inProgress);

@@ -109,7 +109,12 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
   if (plan instanceof QueueError) return plan;
   const { child, shard } = plan;
   if (change.flags & changeFlags.isBatchHidden && !child.isSibling)
-    return refuseChild(steps, step, `the child was not created: ${ownerErrorMessages.not_found}`);
+    return refuseChild(
+      steps,
+      step,
+      0,
+      `the child was not created: ${ownerErrorMessages.not_found}`,
+    );
   const blockKey = newBlockKey(state, child.uniqueKey === "" ? 7 : 8);
   const linkId = formatTaskAt({ blockKey, offset: 0 }, { ...state.home, shard });
   const ids = { taskId: linkId, linkId, senderId: taskIdAt(state, steps) };
@@ -130,10 +135,11 @@ export function invoke(steps: TaskSteps, change: StepChange, step: StepEntry) {
 }
 
 /** Stores a child's step as failed, or as canceled if the task is ending, without creating the child. */
-export function refuseChild(steps: TaskSteps, step: StepEntry, error: string): StepEntry {
+export function refuseChild(steps: TaskSteps, step: StepEntry, childState: number, error: string) {
   if (steps.refuses(step.flags)) return steps.begin(step);
   steps.finish(step, entryState.failed);
-  return steps.begin(step, failedOutcome(0, error).value);
+  step.link = childState;
+  return steps.begin(step, failedOutcome(childState, error).value);
 }
 
 export function beginBatchWait(steps: TaskSteps, { flags }: StepChange, step: StepEntry) {

@@ -331,10 +331,54 @@ describe("a new child of an abandoned branch throws `canceled`, and the branch c
     assert.deepEqual([(await task.handle.get()).state, ...effects], ["canceled", "undo canceled"]);
   });
 
+  test("or its running child is canceled, if another execution has created that", async (t) => {
+    const { effects, handler, payment } = order();
+    let conflicts = 0;
+    const task = await startTask(t, handler, {
+      others: [payment],
+      worker: { parkedExecutions: 10 },
+      async intercept(items, forward) {
+        const refusal = items.find(({ op }) => op === "refuse");
+        const created = { ...refusal, op: "invoke", task: { queue: "unserved", payload: {} } };
+        if (refusal) await forward([created]);
+        const response = await forward();
+        // A worker that repeats its item would keep the test from ending.
+        if (response.text.includes("precondition_failed") && ++conflicts > 1)
+          await task.client.tasks.cancel(task.handle.id, { force: true });
+        return response;
+      },
+    });
+    await task.advance("1h");
+    assert.deepEqual([(await task.handle.get()).state, conflicts], ["completed", 1]);
+    assert.equal(effects.length, 1);
+  });
+
   test("in runHandler", async () => {
     const { effects, handler } = order();
     const job = defineTask({ name: "job", handler: (_: object, context) => handler(context) });
     await runHandler(job, {});
     assert.deepEqual(effects, ["undo canceled"]);
   });
+});
+
+test("a refused child has no id, even beside large steps, and does not block a retry", async (t) => {
+  const [refunding, refused] = [gate(), gate()];
+  const codes: string[] = [];
+  const { client, drain, handle } = await startTask(t, async ({ step }) => {
+    for (let i = 0; i < 12; i++) await step.run(`charge ${i}`, () => "x".repeat(3500));
+    const pay = async () => {
+      await refunding.opened;
+      await step.invoke("payment", {}).id.catch(({ code }) => codes.push(code));
+      refused.open();
+    };
+    await Promise.all([pay(), step.run("reserve", decline)]).finally(() =>
+      step.cleanup.run("refund", () => {
+        refunding.open();
+        return refused.opened;
+      }),
+    );
+  });
+  await drain();
+  assert.deepEqual([(await handle.get()).state, ...codes], ["failed", "canceled"]);
+  await client.tasks.retry(handle.id, { fromStep: "charge 0", compensated: true });
 });

@@ -37,8 +37,11 @@ export interface Setup {
   readonly logger?: ClientLogger;
   /** For a handler that waits for its time limit; see `TestServerOptions`. */
   readonly idleSeconds?: number;
-  /** Serves a request for steps. `forward` sends it to the server. */
-  intercept?(items: readonly SentItem[], forward: () => Promise<Response>): Promise<Response>;
+  /** Serves a request for steps. `forward` sends it to the server, or else the items that it is given. */
+  intercept?(
+    items: readonly SentItem[],
+    forward: (others?: readonly object[]) => Promise<Response>,
+  ): Promise<Response>;
   /** Serves an append to the output. */
   interceptOutput?(forward: () => Promise<Response>): Promise<Response>;
 }
@@ -75,7 +78,9 @@ export async function startTask<Result>(
     if (request.path !== "/v1/tasks/steps") return link.send(request);
     const { items } = JSON.parse(`${request.body}`);
     requests.push(items);
-    return intercept(items, () => link.send(request));
+    return intercept(items, (others) =>
+      link.send(others ? { ...request, body: JSON.stringify({ items: others }) } : request),
+    );
   };
   const client = createClient(server.url, {
     ...(logger && { logger }),
