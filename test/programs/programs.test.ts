@@ -28,6 +28,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(200469));
   // The refusal of an abandoned child had no place among the outcomes.
   await assertAgrees(await runSeed(420621033));
+  // The id of a refused child, which nothing awaited, kept an interrupted step from running again.
+  await assertAgrees(await runSeed(174048738));
 });
 
 const calm: Trial = {

@@ -137,12 +137,13 @@ export class HandlerSteps implements StepCalls {
     const child = new ChildLink(this.invoke);
     const promise = this.#start("invoke", (call) =>
       invoke(call, child, task, payload, options).catch((error: unknown) => {
-        child.refuse(error);
+        child.refuse(() => error);
         throw error;
       }),
     );
     const execution = this.#source.execution();
-    return Object.assign(promise, { id: child.id, cancel: () => child.cancel(execution) }) as never;
+    void Object.defineProperty(promise, "id", { get: () => child.id });
+    return Object.assign(promise, { cancel: () => child.cancel(execution) }) as never;
   }
 
   waitForBatch(name: string, batchId: string, options?: WaitForBatchOptions): Promise<never> {
@@ -350,19 +351,26 @@ function validated(execution: StepExecution, value: unknown): unknown {
 
 /** The handle of a child, and the place from which it was invoked. */
 class ChildLink {
-  readonly id: Promise<string>;
   name = "";
   stack?: string;
   resolve: (id: string) => void = () => undefined;
-  refuse: (error: unknown) => void = () => undefined;
+  /** The error is created only if the handler asks for the id, because that tells the handler of an ending. */
+  refuse: (errorOf: () => unknown) => void = () => undefined;
+  readonly #outcome = new Promise<string | (() => unknown)>((resolve) => {
+    this.resolve = this.refuse = resolve;
+  });
+  #id: Promise<string> | undefined;
 
   constructor(caller: (...args: never[]) => unknown) {
-    this.id = new Promise((resolve, reject) => {
-      this.resolve = resolve;
-      this.refuse = reject;
-    });
-    this.id.catch(() => undefined);
     Error.captureStackTrace?.(this, caller);
+  }
+
+  get id(): Promise<string> {
+    this.#id ??= this.#outcome.then((one) =>
+      typeof one === "string" ? one : Promise.reject(one()),
+    );
+    this.#id.catch(() => undefined);
+    return this.#id;
   }
 
   cancel(execution: StepExecution): Promise<void> {
@@ -410,8 +418,12 @@ async function invoke(
   const onStored = (stored: StoredStep) => {
     child.name = stored.name;
     if (stored.childId !== undefined) child.resolve(stored.childId);
-    else if (stored.state === "canceled") child.refuse(execution.refusal());
-    else if (stored.state === "failed") child.refuse(errorOf(stored));
+    else if (stored.state === "failed") child.refuse(() => errorOf(stored));
+    else if (stored.state === "canceled") {
+      // The task must not complete without its child, even if nothing awaits that.
+      execution.wasRefused ||= execution.phase !== "probing";
+      child.refuse(() => execution.refusal());
+    }
   };
   const step = unlessCanceled(execution, await perform(name, { kind: "child", begin, onStored }));
   if (step.state !== "completed") throw errorOf(step);

@@ -127,3 +127,15 @@ test("runHandler takes the outcomes of batches", async () => {
   assert.equal(await runHandler(job, {}, { batches: { b: { state: "failed" } } }), "failed");
   await assert.rejects(runHandler(job, {}), /batches: the handler waits for "all"/u);
 });
+
+test("a task does not complete if a cancel has refused a child that nothing awaits", async (t) => {
+  const task: Awaited<ReturnType<typeof startTask>> = await startTask(
+    t,
+    async ({ step, task: { id } }) => {
+      await step.run("cancel", () => task.client.tasks.cancel(id).then(() => 1));
+      void step.invoke("idle", {});
+    },
+  );
+  await task.drain();
+  assert.equal((await task.handle.get()).state, "canceled");
+});
