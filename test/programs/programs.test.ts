@@ -30,6 +30,10 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(420621033));
   // The id of a refused child, which nothing awaited, kept an interrupted step from running again.
   await assertAgrees(await runSeed(174048738));
+  // After a crash, an abandoned loop began a round before the replay had reached the refund.
+  await assertAgrees(await runSeed(77050229));
+  // The same happened at a limiter, and with a cancel the step counted as interrupted.
+  for (const seed of [77090789, 228946657]) await assertAgrees(await runSeed(seed));
 });
 
 const calm: Trial = {

@@ -2080,6 +2080,43 @@ class AsyncStepTest(StepCase):
         self.run_with(handler, lambda: self.failure_of(handle))
         self.assertEqual(trail, ["refund"])
 
+    def test_an_abandoned_loop_begins_no_round_in_a_replay_of_the_refund(self):
+        self.replay_refund_beside_loop(lambda handle: None)
+
+    def test_an_abandoned_loop_begins_no_round_in_a_replay_after_a_cancel(self):
+        self.replay_refund_beside_loop(lambda handle: handle.cancel())
+
+    def replay_refund_beside_loop(self, act):
+        trail, ended = [], ("completed", "canceled")
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def pay(state, current):
+                await current.step.run("charge", lambda: trail.append("charge"))
+                return current.done(None)
+
+            async def reserve():
+                await step.run("check", lambda: None)
+                await asyncio.sleep(0.1)
+                await step.run("reserve", lambda: None)
+
+            with suppress(Exception):
+                await asyncio.gather(step.loop("items", 0, pay), reserve())
+            await step.cleanup.run("refund", lambda: trail.append("refund"))
+
+        handle = self.enqueue()
+        self.abandon_with(
+            handle,
+            {"op": "save", "name": "check"},
+            {"op": "fail", "name": "reserve", "error": "no", "maxAttempts": 1, "leadMs": 100},
+            {"op": "save", "name": "refund", "cleanup": True},
+            {"op": "checkpoint", "name": "items", "rounds": 1, "result": 1},
+        )
+        act(handle)
+        self.run_with(handler, lambda: until(lambda: handle.get().state in ended))
+        self.assertEqual(trail, [])
+
     def paying_in_a_group(self, trail, has_begun):
         async def handler(payload, context):
             step = context.step

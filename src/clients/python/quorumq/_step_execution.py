@@ -330,6 +330,7 @@ class StepExecution:
             await self.opened()
         finally:
             self._entering_loops -= 1
+            self.changed()
         # The first round gets as much time to call a step as the later ones.
         if self._phase == "finishing" and not self._calls:
             self._delivered_at = time.monotonic()
@@ -673,6 +674,9 @@ class StepExecution:
             is_work = call.kind in ("run", "child") and not call.is_cleanup
             if is_work and call.task in tasks and call.branch != "canceled":
                 call.branch = "abandoned"
+                if not call.is_busy:
+                    # An ending must not take it for an interrupted step, and run it after all.
+                    call.after_order = math.inf
         if any(call.branch == "abandoned" for call in self._calls):
             # They wait for its running attempt, even if the error was not that of a step.
             for call in self._calls:
@@ -856,12 +860,31 @@ class StepExecution:
         due = self._in_turn(list(filter(self._may_begin, calls)))
         if first is not None and self._may_have_canceled(first):
             due = [call for call in due if call.kind != "run"]
+        if any(map(self._is_new_work, due)) and self._approaches_cleanup(first):
+            due = [call for call in due if not self._is_new_work(call)]
+            if not due and first is None:
+                return
         if due:
             await self._begin(due)
         elif first is None:
             await self._rest()
         elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
+
+    def _is_new_work(self, call: Call) -> bool:
+        is_work = call.kind in ("run", "child") and not call.is_cleanup
+        is_new = call.step is None and call.branch != "abandoned"
+        return is_work and is_new and not self._is_refused(call)
+
+    def _approaches_cleanup(self, first: Call | None) -> bool:
+        """Whether a replay is on its way to a stored cleanup step, which may end the branch of new
+        work. That branch can be ahead of its first execution: it has resumed a loop, or been
+        faster outside steps."""
+        sequence = self.log.uncalled_cleanup
+        if sequence == 0:
+            return False
+        precedes = first is not None and first.order < sequence
+        return precedes or self._entering_loops > 0 or self._waits_for_call_before(sequence)
 
     def _may_have_canceled(self, call: Call) -> bool:
         """Whether an outcome may have made an earlier execution cancel the functions beside it.

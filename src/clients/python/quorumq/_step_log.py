@@ -280,6 +280,14 @@ class StepLog:
                 following = step["name"]
         return following if following in self._cleanups else None
 
+    @property
+    def uncalled_cleanup(self) -> int:
+        """The `sequence` of the last cleanup step of an earlier execution that this one has not
+        called; 0 = none."""
+        names = self._cleanups - self.used
+        steps = self._in_sequence() if names else []
+        return max((step["sequence"] for step in steps if step["name"] in names), default=0)
+
     def precedes_uncalled_work(self, call: Call) -> bool:
         """Whether a `run` or a loop has begun after an outcome, and is unfinished and uncalled."""
         if call.step is None or not call.has_outcome or is_untaken(call.step):

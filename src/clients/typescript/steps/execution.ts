@@ -273,6 +273,8 @@ export class StepExecution implements StepListener {
   private abandon(call: Call): void {
     const { kind } = call.spec;
     if (kind === "run" || kind === "child") call.branch = "abandoned";
+    // An ending must not take it for an interrupted step, and run it after the cleanup step.
+    if (call.afterOrder >= 0) call.afterOrder = Number.POSITIVE_INFINITY;
     // An error that is no step's does not lead to its branches, so their end will not show.
     this.ended.pending ||= 1;
     // The cleanup waits for a running attempt, even after such an error.
@@ -945,7 +947,7 @@ export class StepExecution implements StepListener {
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
       }
-      if (!isRefused) call.afterOrder = 0;
+      if (!isRefused) call.afterOrder = -1;
       const refusal = isRefused && kind === "run" ? refusalOf(call) : null;
       const request = isAbandoned ? this.endAbandoned(call) : (refusal ?? (await spec.begin(call)));
       if (request === null || !this.calls.has(call)) return;
@@ -1147,6 +1149,7 @@ export class StepExecution implements StepListener {
   private startAtOnce(call: Call): boolean {
     if (!this.isUsual || this.hasUnknownBranches || !call.isDue) return false;
     if (!this.mayBegin(call) || this.needsConfirmation(call)) return false;
+    if (this.isNewWork(call) && this.log.uncalledCleanup > 0) return false;
     if (this.calls.size > 1 && this.inTurn([call]).length === 0) return false;
     this.start(call);
     return true;
@@ -1263,7 +1266,9 @@ export class StepExecution implements StepListener {
     if (this.hasUnknownBranches) return this.findAbandoned();
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const isDue = (call: Call) => (call.isDue || this.mustEnd(call)) && this.mayBegin(call);
-    const due = this.inTurn([...this.calls].filter(isDue));
+    const ready = this.inTurn([...this.calls].filter(isDue));
+    const waits = ready.some(this.isNewWork) && this.approachesCleanup();
+    const due = waits ? ready.filter((call) => !this.isNewWork(call)) : ready;
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
       return this.changed();
@@ -1272,7 +1277,7 @@ export class StepExecution implements StepListener {
     this.watch();
     if (this.phase === "closed" || this.validating > 0) return;
     const next = this.nextOutcome();
-    if (next === undefined) return due.length === 0 ? this.rest() : undefined;
+    if (next === undefined) return ready.length === 0 ? this.rest() : undefined;
     if (this.waitsForCallBefore(next.order)) return;
     const step = next.step as StoredStep;
     if (step.omitted) next.learn({ ...(await this.link.read(step.name)), omitted: false });
@@ -1281,6 +1286,23 @@ export class StepExecution implements StepListener {
     else return this.deliver(next);
     this.log.merge(next.step as StoredStep);
     this.changed();
+  }
+
+  private readonly isNewWork = (call: Call): boolean => {
+    const { kind, isCleanup } = call.spec;
+    if (isCleanup || call.step !== undefined || (kind !== "run" && kind !== "child")) return false;
+    return call.branch === "live" && !this.isRefused(call);
+  };
+
+  /**
+   * Returns whether a replay is on its way to a stored cleanup step, which may end the branch of new work. That
+   * branch can be ahead of its first execution: it has resumed a loop, or been faster outside steps.
+   */
+  private approachesCleanup(): boolean {
+    const sequence = this.log.uncalledCleanup;
+    if (sequence === 0) return false;
+    const precedes = (this.nextOutcome()?.order ?? sequence) < sequence;
+    return precedes || this.enteringLoops > 0 || this.waitsForCallBefore(sequence);
   }
 
   private nextOutcome(): Call | undefined {

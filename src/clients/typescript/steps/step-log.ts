@@ -167,6 +167,15 @@ export class StepLog {
     return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 
+  /** The `sequence` of the last cleanup step of an earlier execution that this one has not called; 0 = none. */
+  get uncalledCleanup(): number {
+    if (this.cleanups.length === 0) return 0;
+    const names = new Set(this.cleanups.filter((name) => !this.used.has(name)));
+    return (
+      (names.size > 0 && this.inSequence().findLast(({ name }) => names.has(name))?.sequence) || 0
+    );
+  }
+
   /** Returns whether a `run` or a loop has begun after an outcome, and is neither finished nor called. */
   precedesUncalledWork(outcome: StoredStep): boolean {
     const { order } = outcome;

@@ -382,3 +382,25 @@ test("a refused child has no id, even beside large steps, and does not block a r
   assert.deepEqual([(await handle.get()).state, ...codes], ["failed", "canceled"]);
   await client.tasks.retry(handle.id, { fromStep: "charge 0", compensated: true });
 });
+
+test("a branch that is faster in a replay does no work before that reaches the refund", async (t) => {
+  const { effects, effect } = shop();
+  let executions = 0;
+  const { advance, handle } = await startTask(t, async ({ step }) => {
+    const isCached = ++executions > 1;
+    const buy = async () => {
+      if (!isCached) await gate().opened;
+      await step.run("charge", effect("charge"));
+    };
+    const reserve = async () => {
+      await step.run("check", realWork);
+      await realWork();
+      await step.run("reserve", decline);
+    };
+    await Promise.all([buy(), reserve()]).catch(() => step.cleanup.run("refund", effect("refund")));
+    await step.sleep("cool off", "1h");
+  });
+  await advance("2h");
+  await handle.result();
+  assert.deepEqual(effects, ["refund"]);
+});
