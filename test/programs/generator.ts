@@ -85,13 +85,17 @@ export class ProgramGenerator {
     return this.random.chance(0.2) ? { body, hook: this.compensation(false) } : { body };
   }
 
-  /** Compensates for a `Promise.all` that often rejects, and then continues. */
-  saga(): Program {
+  /**
+   * Compensates for a `Promise.all` that often rejects, and then continues.
+   * @param failsLate - whether other calls precede the failure in its branch
+   */
+  saga(failsLate = false): Program {
     const { random } = this;
     const place = { size: random.between(2, 6), isContested: false, depth: 0 };
     const all = this.join(place, "all");
     const failure: Run = { ...this.run(false), needsService: true, maxAttempts: 1 };
-    const body = { ...all, nodes: [...all.nodes, failure] };
+    const late = (): Node => ({ kind: "seq", nodes: [this.call(place), this.io(failure)] });
+    const body = { ...all, nodes: [...all.nodes, failsLate ? late() : failure] };
     const nodes = [this.compensation(true), this.call(place)];
     return {
       body: { kind: "try", body, catch: { kind: "seq", nodes }, rethrows: random.chance(0.5) },
@@ -241,7 +245,8 @@ export class ProgramGenerator {
   }
 }
 
-export function generateTrial(seed: number): Trial {
+/** @param onlySagas - whether every program is a saga, and the trial has at least one fault */
+export function generateTrial(seed: number, onlySagas = false): Trial {
   const random = new Stream(seed, "programs");
   const parks = random.chance(0.6);
   // Some attempts outlast the time for which a failed handler waits for them.
@@ -255,7 +260,8 @@ export function generateTrial(seed: number): Trial {
     workMs: [1, 5, 300, 1200, attemptMsMax],
     ioMsMax: isSlow ? 2000 : 20,
   });
-  const programs = Array.from({ length: random.between(1, 3) }, () => generator.program());
+  const program = () => (onlySagas ? generator.saga(random.chance(0.5)) : generator.program());
+  const programs = Array.from({ length: random.between(1, 3) }, program);
   if (seed % 4 === 1) programs.push(generator.saga());
   const fault = (): Fault => {
     const at = random.between(1, 3 * generator.size);
@@ -277,7 +283,7 @@ export function generateTrial(seed: number): Trial {
     latencyMs: random.pick([0, 2, 10]),
     attemptMsMax,
     ...(random.chance(0.7) && { retries: random.pick(["parent", "child"] as const) }),
-    faults: withCancels(Array.from({ length: random.between(0, 3) }, fault)),
+    faults: withCancels(Array.from({ length: random.between(Number(onlySagas), 3) }, fault)),
     programs,
   };
 }

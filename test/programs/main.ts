@@ -5,6 +5,7 @@
  *   --programs 500         number of programs; default and maximum: 2,000
  *   --first-seed 4711      default: random
  *   --seed 4711,4712       only these seeds
+ *   --sagas                only programs that compensate for a `Promise.all`, each trial with a fault
  *   --failures 5           stop after this many differences; default: 1
  *   --no-shrink            print only the first line of each difference
  *   --requests             also print the workers' requests
@@ -21,6 +22,7 @@ const { values } = parseArgs({
     "first-seed": { type: "string", default: String(randomInt(1e9)) },
     seed: { type: "string" },
     failures: { type: "string", default: "1" },
+    sagas: { type: "boolean", default: false },
     "no-shrink": { type: "boolean", default: false },
     requests: { type: "boolean", default: false },
   },
@@ -41,7 +43,7 @@ function* seeds(): Generator<number> {
 
 for (const seed of seeds()) {
   if (totals.failed >= Number(values.failures)) break;
-  const trial = generateTrial(seed);
+  const trial = generateTrial(seed, values.sagas);
   const run = new DurableRun(trial);
   const failure = await runTrial(trial, run);
   totals.programs += trial.programs.length;
@@ -50,7 +52,10 @@ for (const seed of seeds()) {
   for (const { kind } of kinds) counts.set(kind, (counts.get(kind) ?? 0) + 1);
   if (!failure) continue;
   if (values["no-shrink"]) console.log(`seed ${seed}: ${failure.difference.message}`);
-  else console.log(`${await describeFailure(await shrink(failure), values.requests)}\n`);
+  else
+    console.log(
+      `${await describeFailure(await shrink(failure), values.requests)}${values.sagas ? " --sagas" : ""}\n`,
+    );
 }
 const { user, system } = process.cpuUsage();
 console.log([...counts].map(([kind, count]) => `${kind}: ${count}`).join(", "));
