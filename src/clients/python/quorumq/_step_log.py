@@ -283,10 +283,12 @@ class StepLog:
     @property
     def uncalled_cleanup(self) -> int:
         """The `sequence` of the last cleanup step of an earlier execution that this one has not
-        called; 0 = none."""
+        called; 0 = none. Waits do not count, because they can begin beside an attempt that a
+        replay must repeat."""
         names = self._cleanups - self.used
         steps = self._in_sequence() if names else []
-        return max((step["sequence"] for step in steps if step["name"] in names), default=0)
+        work = (one for one in steps if one["kind"] in ("run", "child") or one.get("rounds"))
+        return max((one["sequence"] for one in work if one["name"] in names), default=0)
 
     def precedes_uncalled_work(self, call: Call) -> bool:
         """Whether a `run` or a loop has begun after an outcome, and is unfinished and uncalled."""

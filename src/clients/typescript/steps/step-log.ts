@@ -167,13 +167,16 @@ export class StepLog {
     return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 
-  /** The `sequence` of the last cleanup step of an earlier execution that this one has not called; 0 = none. */
+  /**
+   * The `sequence` of the last cleanup step of an earlier execution that this one has not called; 0 = none.
+   * Waits do not count, because they can begin beside an attempt that a replay must repeat.
+   */
   get uncalledCleanup(): number {
     if (this.cleanups.length === 0) return 0;
     const names = new Set(this.cleanups.filter((name) => !this.used.has(name)));
-    return (
-      (names.size > 0 && this.inSequence().findLast(({ name }) => names.has(name))?.sequence) || 0
-    );
+    const counts = ({ name, kind, rounds = 0 }: StoredStep) =>
+      names.has(name) && (kind === "run" || kind === "child" || rounds > 0);
+    return names.size === 0 ? 0 : (this.inSequence().findLast(counts)?.sequence ?? 0);
   }
 
   /** Returns whether a `run` or a loop has begun after an outcome, and is neither finished nor called. */

@@ -8,7 +8,7 @@ import {
   type StepCalls,
 } from "../../../../../src/clients/typescript/index.ts";
 import { runHandler } from "../../../../../src/testing/index.ts";
-import { gate, realWork, startTask } from "./harness.ts";
+import { gate, itemError, realWork, startTask } from "./harness.ts";
 
 const decline = () => Promise.reject(new FailTask("no"));
 
@@ -403,4 +403,28 @@ test("a branch that is faster in a replay does no work before that reaches the r
   await advance("2h");
   await handle.result();
   assert.deepEqual(effects, ["refund"]);
+});
+
+test("an attempt that was interrupted beside a cleanup's wait runs again", async (t) => {
+  const { effects, effect } = shop();
+  const waiting = gate();
+  let executions = 0;
+  const handler = async ({ step }: HandlerContext) => {
+    executions++;
+    await step.run("first", () => 1);
+    const charge = step.run("charge", () => waiting.opened.then(effect("charge")));
+    await Promise.all([charge, step.run("reserve", decline)]).catch(async () => {
+      await step.cleanup.sleep("settle", "1m");
+      await step.cleanup.run("refund", effect("refund"));
+    });
+  };
+  const { advance } = await startTask(t, handler, {
+    async intercept(items, forward) {
+      const has = (name: string) => items.some((item) => item.name === name);
+      if (executions === 1 && has("charge")) return itemError(items, "lease_lost");
+      return forward().finally(() => has("settle") && waiting.open());
+    },
+  });
+  await advance("1h");
+  assert.deepEqual(effects, ["charge", "charge", "refund"]);
 });
