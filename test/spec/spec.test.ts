@@ -552,3 +552,28 @@ test("maxFailed removes tasks that finished at once in the order of the list", a
   const failure = await runSeed(876532689);
   ok(!failure, failure ? await describeFailure(failure) : "");
 });
+
+test("a suspension cancels a superseded task before its overdue child reports", async () => {
+  const unique = { queue: "a", uniqueKey: "u" };
+  const send = (...items: object[]) =>
+    request(
+      "POST /tasks/steps",
+      {},
+      { items: items.map((one) => ({ taskId: "t", leaseToken: "latest", ...one })) },
+    );
+  await check(1, [
+    request("POST /tasks/unique", {}, { ...unique, payload: "t" }),
+    request(claimRoute, {}, {}),
+    send({ op: "invoke", name: "i", task: { queue: "a", payload: "c" }, timeoutSeconds: 0.1 }),
+    { kind: "wait", ms: 1100 },
+    send({ op: "open" }),
+    request(
+      "POST /tasks/unique",
+      {},
+      { ...unique, payload: "n", onDuplicate: "replace", uniqueFor: "waiting" },
+    ),
+    send({ op: "fail", name: "p", error: "e" }, { op: "suspend", names: ["p"], name: "p" }),
+    request(claimRoute, {}, {}),
+    send({ op: "open" }),
+  ]);
+});

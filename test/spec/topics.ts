@@ -595,7 +595,6 @@ const steps: Topic = {
         ),
     ],
     [22, (g) => onSteps(g, (task) => waits(g, task))],
-    [2, (g) => onSteps(g, (task) => [stepItem(g, task, "refuse")])],
     [4, (g) => onSteps(g, () => [{ op: "load" }])],
     [5, takeSignal],
     [
@@ -777,6 +776,11 @@ export const topics: Readonly<Record<string, Topic>> = {
   schedules,
   ordering,
   steps,
+  refusedChildren: {
+    share: 0.06,
+    stream: "ended-calls",
+    steps: [[6, (g) => onSteps(g, (task) => [stepItem(g, task, "refuse")])]],
+  },
   batches,
   updates,
   singleShard,

@@ -260,7 +260,11 @@ function suspend({ model, task, item, response }: ItemCall): Expected {
   const suspension = { awaited, coalesceUntil, resumeAt };
   // The handler has not seen the failures of the children that time out now.
   const beforeTimeouts = own.continuesAt(suspension);
-  for (const step of overdue) cancelChild(model, step, "timeout");
+  for (const step of overdue) {
+    // A superseded task is canceled by this move, before its child can report.
+    if (task.isSuperseded && !task.ending && !step.cleanup) step.cancelReason = "timeout";
+    else cancelChild(model, step, "timeout");
+  }
   const continuesAt = Math.min(beforeTimeouts, own.continuesAt(suspension));
   const isRetrying = (step: TaskStep | undefined) => step?.state === "retrying";
   const asRetry = isRetrying(own.named(item.name)) ? "retryStep" : "handBack";
