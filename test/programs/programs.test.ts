@@ -34,6 +34,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(77050229));
   // The same happened at a limiter, and with a cancel the step counted as interrupted.
   for (const seed of [77090789, 228946657]) await assertAgrees(await runSeed(seed));
+  // A cleanup's wait does not keep an interrupted step from running again.
+  await assertAgrees(await runSeed(69538049));
 });
 
 const calm: Trial = {

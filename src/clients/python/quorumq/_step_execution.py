@@ -41,6 +41,7 @@ from ._step_log import (
     StepLog,
     Withdrawn,
     has_finished,
+    is_cleanup_work,
     is_untaken,
     round_prefix,
 )
@@ -201,6 +202,9 @@ class StepExecution:
         # Whether a cleanup step has been called beside an abandoned branch, and whether calls have
         # been made since the branches were last inspected.
         self._ends_branches = self._has_unknown_branches = False
+        # Whether an earlier execution has begun a compensation that this one has called, after the
+        # attempts beside it had ended.
+        self._replays_compensation = False
         self._is_ending_confirmed = False
         self._is_first_step_unreported = False
         # Why the task is given up once no step is running.
@@ -656,6 +660,8 @@ class StepExecution:
         self._calls[call] = None
         self._is_collecting = False
         self._learn(call)
+        if call.is_compensation and call.step is not None:
+            self._replays_compensation |= is_cleanup_work(call.step)
 
     def _suspect_branches(self, is_cleanup: bool) -> None:
         """A refund must be the last thing that happens to a charge, so a cleanup step ends the
@@ -674,9 +680,6 @@ class StepExecution:
             is_work = call.kind in ("run", "child") and not call.is_cleanup
             if is_work and call.task in tasks and call.branch != "canceled":
                 call.branch = "abandoned"
-                if not call.is_busy:
-                    # An ending must not take it for an interrupted step, and run it after all.
-                    call.after_order = math.inf
         if any(call.branch == "abandoned" for call in self._calls):
             # They wait for its running attempt, even if the error was not that of a step.
             for call in self._calls:
@@ -929,6 +932,8 @@ class StepExecution:
         """A `run` that a failed worker may have begun runs again, to tell what it has done."""
         after_order = call.after_order if call.step is None else 0
         is_repeated = call.kind == "run" and after_order < self.log.interrupted_before
+        if is_repeated and call.step is None and call.branch == "abandoned":
+            is_repeated = not self._replays_compensation
         return self._is_overtaken(call) and not is_repeated
 
     def _may_begin(self, call: Call) -> bool:

@@ -26,6 +26,12 @@ def is_untaken(step: Json) -> bool:
     return step["state"] == "completed" and bool(step.get("provisional"))
 
 
+def is_cleanup_work(step: Json) -> bool:
+    """Unlike a wait, such a step takes turns with other work if it is a compensation."""
+    is_work = step["kind"] in ("run", "child") or step.get("rounds")
+    return bool(is_work and step.get("cleanup") and "waived" not in step)
+
+
 def round_prefix(loop: str, number: int) -> str:
     return f"{loop}/{number}/"
 
@@ -282,12 +288,11 @@ class StepLog:
 
     @property
     def uncalled_cleanup(self) -> int:
-        """The `sequence` of the last cleanup step of an earlier execution that this one has not
-        called; 0 = none. Waits do not count, because they can begin beside an attempt that a
-        replay must repeat."""
+        """The `sequence` of the last cleanup work of an earlier execution that this one has not
+        called; 0 = none."""
         names = self._cleanups - self.used
         steps = self._in_sequence() if names else []
-        work = (one for one in steps if one["kind"] in ("run", "child") or one.get("rounds"))
+        work = filter(is_cleanup_work, steps)
         return max((one["sequence"] for one in work if one["name"] in names), default=0)
 
     def precedes_uncalled_work(self, call: Call) -> bool:

@@ -48,7 +48,7 @@ export class Call {
   readonly spec: CallSpec;
   /** Above 0 if a replay must wait for the call: it follows other work, or has been open beside another. */
   leadMs: number;
-  /** The highest order that the handler had received when it made the call; -1 once that has begun. */
+  /** The highest order that the handler had received when it made the call; 0 once that has begun. */
   afterOrder: number;
   /** Undefined until it is stored. */
   step: StoredStep | undefined;

@@ -41,7 +41,14 @@ import {
 import { currentBurst, inNextTurn } from "./next-turn.ts";
 import { failureFieldsOf, failureOfRejected, isUnstorableError } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
-import { hasFinished, isUntaken, roundPrefix, StepLog, startOf } from "./step-log.ts";
+import {
+  hasFinished,
+  isCleanupWork,
+  isUntaken,
+  roundPrefix,
+  StepLog,
+  startOf,
+} from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
 
 const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
@@ -182,6 +189,8 @@ export class StepExecution implements StepListener {
   /** Set if a cleanup step that is called now is a compensation; `turn` if it has the turn too. */
   private compensates: "failure" | "turn" | null = null;
   private hasCompensations = false;
+  /** Whether an earlier execution has begun one that this has called, after the attempts beside it had ended. */
+  private replaysCompensation = false;
   /** The abandoned branches beside which a cleanup step has been called, and whose further work is refused. */
   private readonly ended = new Branches();
   private abandonedCalls = 0;
@@ -233,6 +242,7 @@ export class StepExecution implements StepListener {
       this.suspect(call);
     }
     this.learn(call);
+    if (call.isCompensation && call.step) this.replaysCompensation ||= isCleanupWork(call.step);
     this.isCollecting = false;
     if (!isPrompt) this.activeMs = realClock.monotonicMs();
     for (;;) {
@@ -273,8 +283,6 @@ export class StepExecution implements StepListener {
   private abandon(call: Call): void {
     const { kind } = call.spec;
     if (kind === "run" || kind === "child") call.branch = "abandoned";
-    // An ending must not take it for an interrupted step, and run it after the cleanup step.
-    if (call.afterOrder >= 0) call.afterOrder = Number.POSITIVE_INFINITY;
     // An error that is no step's does not lead to its branches, so their end will not show.
     this.ended.pending ||= 1;
     // The cleanup waits for a running attempt, even after such an error.
@@ -947,7 +955,7 @@ export class StepExecution implements StepListener {
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
       }
-      if (!isRefused) call.afterOrder = -1;
+      if (!isRefused) call.afterOrder = 0;
       const refusal = isRefused && kind === "run" ? refusalOf(call) : null;
       const request = isAbandoned ? this.endAbandoned(call) : (refusal ?? (await spec.begin(call)));
       if (request === null || !this.calls.has(call)) return;
@@ -1034,11 +1042,14 @@ export class StepExecution implements StepListener {
   }
 
   /** A `run` that a failed worker may have begun runs again, so that the handler learns what it has done. */
-  private isRefused({ spec, step, afterOrder }: Call): boolean {
+  private isRefused({ spec, step, afterOrder, branch }: Call): boolean {
     const { ending } = this.log;
     if (ending === null || spec.isCleanup || spec.kind === "loop") return false;
     if (spec.kind !== "run" || ending.interruptedBefore === undefined) return true;
-    return step === undefined && afterOrder >= ending.interruptedBefore;
+    if (step !== undefined) return false;
+    return (
+      afterOrder >= ending.interruptedBefore || (branch === "abandoned" && this.replaysCompensation)
+    );
   }
 
   private some(test: (call: Call) => boolean): boolean {

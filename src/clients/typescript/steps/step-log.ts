@@ -17,6 +17,11 @@ export function startOf({ sequence, order }: StoredStep): number {
   return sequence ?? order ?? Number.MAX_SAFE_INTEGER;
 }
 
+/** Unlike a wait, such a step takes turns with other work if it is a compensation. */
+export function isCleanupWork({ cleanup, waived, kind, rounds = 0 }: StoredStep): boolean {
+  return cleanup === true && !waived && (kind === "run" || kind === "child" || rounds > 0);
+}
+
 export class StepLog {
   /** Null until the steps have been opened. */
   generation: string | null = null;
@@ -167,15 +172,11 @@ export class StepLog {
     return next && this.cleanups.includes(next.name) ? next.name : null;
   }
 
-  /**
-   * The `sequence` of the last cleanup step of an earlier execution that this one has not called; 0 = none.
-   * Waits do not count, because they can begin beside an attempt that a replay must repeat.
-   */
+  /** The `sequence` of the last cleanup work of an earlier execution that this one has not called; 0 = none. */
   get uncalledCleanup(): number {
     if (this.cleanups.length === 0) return 0;
     const names = new Set(this.cleanups.filter((name) => !this.used.has(name)));
-    const counts = ({ name, kind, rounds = 0 }: StoredStep) =>
-      names.has(name) && (kind === "run" || kind === "child" || rounds > 0);
+    const counts = (step: StoredStep) => names.has(step.name) && isCleanupWork(step);
     return names.size === 0 ? 0 : (this.inSequence().findLast(counts)?.sequence ?? 0);
   }
 
