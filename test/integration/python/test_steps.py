@@ -2117,6 +2117,21 @@ class AsyncStepTest(StepCase):
         self.run_with(handler, lambda: until(lambda: handle.get().state in ended))
         self.assertEqual(trail, [])
 
+    def test_a_slow_replay_of_gather_raises_the_same_error(self):
+        async def handler(payload, context):
+            async def charge():
+                await asyncio.sleep(1.3)  # Longer than a replay waits for other calls.
+                await context.step.run("charge", lambda: None)
+
+            try:
+                await asyncio.gather(charge(), context.step.run("reserve", lambda: None))
+            except Exception as error:
+                return str(error)
+
+        handle, failed = self.enqueue(), {"op": "fail", "maxAttempts": 1, "leadMs": 1}
+        self.abandon_with(handle, *({**failed, "name": n, "error": n} for n in ["charge", "reserve"]))
+        self.run_with(handler, lambda: self.assertIn("charge", handle.result(DEADLINE)))
+
     def paying_in_a_group(self, trail, has_begun):
         async def handler(payload, context):
             step = context.step

@@ -863,8 +863,8 @@ class StepExecution:
         due = self._in_turn(list(filter(self._may_begin, calls)))
         if first is not None and self._may_have_canceled(first):
             due = [call for call in due if call.kind != "run"]
-        if any(map(self._is_new_work, due)) and self._approaches_cleanup(first):
-            due = [call for call in due if not self._is_new_work(call)]
+        if any(map(self._is_live_work, due)) and self._approaches_cleanup(first):
+            due = [call for call in due if not self._is_live_work(call)]
             if not due and first is None:
                 return
         if due:
@@ -874,13 +874,12 @@ class StepExecution:
         elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
 
-    def _is_new_work(self, call: Call) -> bool:
+    def _is_live_work(self, call: Call) -> bool:
         is_work = call.kind in ("run", "child") and not call.is_cleanup
-        is_new = call.step is None and call.branch != "abandoned"
-        return is_work and is_new and not self._is_refused(call)
+        return is_work and call.branch not in ("abandoned", "canceled") and not self._is_refused(call)
 
     def _approaches_cleanup(self, first: Call | None) -> bool:
-        """Whether a replay is on its way to a stored cleanup step, which may end the branch of new
+        """Whether a replay is on its way to a stored cleanup step, which may end the branch of due
         work. That branch can be ahead of its first execution: it has resumed a loop, or been
         faster outside steps."""
         sequence = self.log.uncalled_cleanup
@@ -932,7 +931,7 @@ class StepExecution:
         """A `run` that a failed worker may have begun runs again, to tell what it has done."""
         after_order = call.after_order if call.step is None else 0
         is_repeated = call.kind == "run" and after_order < self.log.interrupted_before
-        if is_repeated and call.step is None and call.branch == "abandoned":
+        if is_repeated and call.branch == "abandoned":
             is_repeated = not self._replays_compensation
         return self._is_overtaken(call) and not is_repeated
 
@@ -1223,19 +1222,21 @@ class StepExecution:
             is_idle = self.branches.is_async and self._are_idle()
             if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
                 return True
-            if self.log.would_overtake(step, order) and self._waits_for_rival(step):
+            if self._waits_for_rival(step, order):
                 return True
             self.log.skip_uncalled()
         return False
 
-    def _waits_for_rival(self, step: Json) -> bool:
+    def _waits_for_rival(self, step: Json, order: float) -> bool:
         """An outcome that overtakes an earlier one can change a race's winner, so this is long."""
-        if not self.branches.are_racing or self._are_idle():
+        is_race = self.log.would_overtake(step, order) and self.branches.are_racing
+        if not (is_race or self.log.fails_beside(step, order)) or self._are_idle():
             return False
         if self._holds_for(_EXCLUSIVE_SECONDS):
             self._limit_time(_INSPECTION_SECONDS)
             return True
-        self._overtaken = step["name"]
+        if has_finished(step):
+            self._overtaken = step["name"]
         return False
 
     def _holds_for(self, seconds: float) -> bool:

@@ -318,6 +318,15 @@ class StepLog:
             self._earlier.pop()
         return self._earlier[-1] if self._earlier else None
 
+    def fails_beside(self, step: Json, order: float) -> bool:
+        """Whether the outcome with this order is a failure that concerns an uncalled step: that has
+        failed first, as `gather` must find again, or is work which a cleanup would have to end."""
+        is_work = step["kind"] in ("run", "child") and not step.get("cleanup")
+        is_open = is_work and not has_finished(step) and not self._is_left_over(step["name"])
+        is_rival = step["state"] == "failed" and self.would_overtake(step, order)
+        failures = (one for one in self.steps.values() if one["state"] in ("failed", "canceled"))
+        return (is_open or is_rival) and any(one.get("order") == order for one in failures)
+
     def would_overtake(self, step: Json, order: float) -> bool:
         """Whether the outcome with this order must follow that of a step."""
         if (self.ending or {}).get("unwound"):

@@ -486,7 +486,7 @@ export class StepExecution implements StepListener {
   /** Whether a handler that has returned must wait for `finishBranches`. */
   get owesSteps(): boolean {
     for (const loop of this.loops.values()) if (!StepPromise.hasLostRace(loop)) return true;
-    return this.owesCalls || this.hasLateSteps;
+    return this.owesCalls || this.hasLateSteps || this.log.hasUncalledRetry;
   }
 
   /** Counts the branches that an error leaves behind as those of the handler, until their round ends. */
@@ -584,7 +584,8 @@ export class StepExecution implements StepListener {
     const beganMs = realClock.monotonicMs();
     const branchMs = () =>
       constants.clientStepExclusiveMs + Math.max(0, beganMs - this.deliveredRealMs);
-    const awaitsBranch = () => this.phase !== "finishing" && this.hasWorkingBranch;
+    const awaitsBranch = () =>
+      this.phase === "finishing" ? this.log.hasUncalledRetry : this.hasWorkingBranch;
     const mayCall = () =>
       this.enteringLoops > 0 ||
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
@@ -1046,10 +1047,8 @@ export class StepExecution implements StepListener {
     const { ending } = this.log;
     if (ending === null || spec.isCleanup || spec.kind === "loop") return false;
     if (spec.kind !== "run" || ending.interruptedBefore === undefined) return true;
-    if (step !== undefined) return false;
-    return (
-      afterOrder >= ending.interruptedBefore || (branch === "abandoned" && this.replaysCompensation)
-    );
+    if (branch === "abandoned" && this.replaysCompensation) return true;
+    return step === undefined && afterOrder >= ending.interruptedBefore;
   }
 
   private some(test: (call: Call) => boolean): boolean {
@@ -1160,7 +1159,7 @@ export class StepExecution implements StepListener {
   private startAtOnce(call: Call): boolean {
     if (!this.isUsual || this.hasUnknownBranches || !call.isDue) return false;
     if (!this.mayBegin(call) || this.needsConfirmation(call)) return false;
-    if (this.isNewWork(call) && this.log.uncalledCleanup > 0) return false;
+    if (this.isLiveWork(call) && this.log.uncalledCleanup > 0) return false;
     if (this.calls.size > 1 && this.inTurn([call]).length === 0) return false;
     this.start(call);
     return true;
@@ -1278,8 +1277,8 @@ export class StepExecution implements StepListener {
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const isDue = (call: Call) => (call.isDue || this.mustEnd(call)) && this.mayBegin(call);
     const ready = this.inTurn([...this.calls].filter(isDue));
-    const waits = ready.some(this.isNewWork) && this.approachesCleanup();
-    const due = waits ? ready.filter((call) => !this.isNewWork(call)) : ready;
+    const waits = ready.some(this.isLiveWork) && this.approachesCleanup();
+    const due = waits ? ready.filter((call) => !this.isLiveWork(call)) : ready;
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
       return this.changed();
@@ -1299,14 +1298,14 @@ export class StepExecution implements StepListener {
     this.changed();
   }
 
-  private readonly isNewWork = (call: Call): boolean => {
+  private readonly isLiveWork = (call: Call): boolean => {
     const { kind, isCleanup } = call.spec;
-    if (isCleanup || call.step !== undefined || (kind !== "run" && kind !== "child")) return false;
+    if (isCleanup || (kind !== "run" && kind !== "child")) return false;
     return call.branch === "live" && !this.isRefused(call);
   };
 
   /**
-   * Returns whether a replay is on its way to a stored cleanup step, which may end the branch of new work. That
+   * Returns whether a replay is on its way to a stored cleanup step, which may end the branch of due work. That
    * branch can be ahead of its first execution: it has resumed a loop, or been faster outside steps.
    */
   private approachesCleanup(): boolean {
@@ -1372,18 +1371,19 @@ export class StepExecution implements StepListener {
     for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
       if (startOf(step) > order) return false;
       if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
-      if (this.log.wouldOvertake(step, order) && this.waitsForRival(step)) return true;
+      if (this.waitsForRival(step, order)) return true;
       this.log.skipUncalled();
     }
     return false;
   }
 
   /** An outcome that overtakes an earlier one can change the winner of a race, so this wait is long. */
-  private waitsForRival({ name }: StoredStep): boolean {
-    if (!this.some(({ spec }) => spec.promise !== null && StepPromise.mayRace(spec.promise)))
-      return false;
+  private waitsForRival(step: StoredStep, order: number): boolean {
+    const mayRace = ({ spec }: Call) => spec.promise !== null && StepPromise.mayRace(spec.promise);
+    const isRace = this.log.wouldOvertake(step, order) && this.some(mayRace);
+    if (!isRace && !this.log.failsBeside(step, order)) return false;
     if (this.holdsFor(constants.clientStepExclusiveMs, true)) return true;
-    this.overtaken = name;
+    if (hasFinished(step)) this.overtaken = step.name;
     return false;
   }
 

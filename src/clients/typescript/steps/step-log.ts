@@ -37,6 +37,7 @@ export class StepLog {
   /** The names that the handler has called. */
   readonly used = new Set<string>();
   private readonly steps = new Map<string, StoredStep>();
+  private lateRetries: readonly string[] = [];
   /** The steps that an earlier execution called after work outside steps, from the last to begin. */
   private late: StoredStep[] = [];
   /** The stored cleanup steps that the handler may not have called yet, and that no retry has waived. */
@@ -112,6 +113,9 @@ export class StepLog {
       ({ leadMs, cleanup }) => leadMs !== undefined && (cleanup || isReplayed),
     );
     this.late.sort((a, b) => startOf(b) - startOf(a));
+    this.lateRetries = this.late
+      .filter((step) => step.kind === "run" && this.isOpenWork(step))
+      .map(({ name }) => name);
     this.add(response);
     const isPinned = ({ pinned, name }: StoredStep) => pinned && !this.isLeftOver(name);
     this.pinned = response.ending ? null : (steps.find(isPinned)?.name ?? null);
@@ -200,6 +204,34 @@ export class StepLog {
     if (this.ending?.unwound) return false;
     const isEarlier = hasFinished(step) && (step.order ?? order) < order;
     return isEarlier && Number.isFinite(order) && !isUntaken(step) && !this.isLeftOver(step.name);
+  }
+
+  /**
+   * Returns whether the outcome with this order is a failure that concerns an uncalled step: that has failed
+   * first, as `Promise.all` must find again, or is work which a cleanup would have to end.
+   */
+  failsBeside(step: StoredStep, order: number): boolean {
+    const isRival = step.state === "failed" && this.wouldOvertake(step, order);
+    const isFailure = ({ state }: StoredStep) => state === "failed" || state === "canceled";
+    return (
+      (isRival || this.isOpenWork(step)) &&
+      this.some((one) => one.order === order && isFailure(one))
+    );
+  }
+
+  /** Whether a `run` that an earlier execution called late is between two attempts, and has not been called. */
+  get hasUncalledRetry(): boolean {
+    return this.lateRetries.some((name) => !this.used.has(name) && !this.isLeftOver(name));
+  }
+
+  private isOpenWork(step: StoredStep): boolean {
+    const { name, kind, cleanup } = step;
+    return (
+      (kind === "run" || kind === "child") &&
+      !cleanup &&
+      !hasFinished(step) &&
+      !this.isLeftOver(name)
+    );
   }
 
   /** Stops waiting for that step, which the code no longer has. */

@@ -171,11 +171,12 @@ export class ParkedExecutions {
     for (const held of this.deps.live.values()) {
       const execution = held.currentExecution();
       expectsCall ||= execution?.expectsCall === true && this.byQueue.has(held.task.queue);
-      if (!held.hasSlot || execution?.isElsewhere === false) continue;
+      const isElsewhere = execution?.isElsewhere !== false;
+      if (!held.hasSlot || !(isElsewhere || execution?.expectsCall)) continue;
       if (!this.seenMs.has(held)) this.seenMs.set(held, nowMs);
       const idleMs = nowMs - (execution?.activeMs ?? (this.seenMs.get(held) as number));
       const isBeside = this.byQueue.has(held.task.queue);
-      if (isBeside && idleMs >= constants.clientHandlerStallMs) count.beside++;
+      if (isElsewhere && isBeside && idleMs >= constants.clientHandlerStallMs) count.beside++;
       if (idleMs < constants.clientHandlerStallWarningMs) continue;
       if (!isBeside) count.elsewhere++;
       this.stalledQueues.add(held.task.queue);
