@@ -42,6 +42,10 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runTrial(generateTrial(82030437, true)));
   // A slow replay completed its task before it had reached such a step.
   await assertAgrees(await runSeed(83030150));
+  // After a crash and a refund, a task completed while an interrupted step was at a limiter.
+  await assertAgrees(await runTrial(generateTrial(84040212, true)));
+  // A replay refunded before a slower branch had reached its canceled child.
+  await assertAgrees(await runSeed(85030413));
 });
 
 const calm: Trial = {

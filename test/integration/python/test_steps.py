@@ -2132,6 +2132,31 @@ class AsyncStepTest(StepCase):
         self.abandon_with(handle, *({**failed, "name": n, "error": n} for n in ["charge", "reserve"]))
         self.run_with(handler, lambda: self.assertIn("charge", handle.result(DEADLINE)))
 
+    def test_a_refund_waits_for_a_slow_replay_to_reach_a_stored_child(self):
+        states, children = [], new_queue()
+
+        async def handler(payload, context):
+            step = context.step
+
+            async def pay():
+                await asyncio.sleep(0.3)
+                await step.invoke(children, 1, name="pay")
+
+            def refund():
+                stored = self.client.request("GET", f"/tasks/{context.task.id}/steps/pay")
+                states.append(stored["state"])
+
+            with suppress(Exception):
+                await asyncio.gather(pay(), step.run("reserve", lambda: None))
+            await step.cleanup.run("refund", refund)
+
+        handle = self.enqueue()
+        failed = {"op": "fail", "name": "reserve", "error": "no stock", "maxAttempts": 1}
+        child = {"op": "invoke", "name": "pay", "task": {"queue": children, "payload": 1}}
+        self.abandon_with(handle, failed, child)
+        self.run_with(handler, lambda: handle.result(DEADLINE))
+        self.assertEqual(states, ["failed"])
+
     def paying_in_a_group(self, trail, has_begun):
         async def handler(payload, context):
             step = context.step

@@ -41,8 +41,8 @@ from ._step_log import (
     StepLog,
     Withdrawn,
     has_finished,
-    is_cleanup_work,
     is_untaken,
+    is_work_step,
     round_prefix,
 )
 
@@ -661,7 +661,7 @@ class StepExecution:
         self._is_collecting = False
         self._learn(call)
         if call.is_compensation and call.step is not None:
-            self._replays_compensation |= is_cleanup_work(call.step)
+            self._replays_compensation |= is_work_step(call.step)
 
     def _suspect_branches(self, is_cleanup: bool) -> None:
         """A refund must be the last thing that happens to a charge, so a cleanup step ends the
@@ -863,20 +863,31 @@ class StepExecution:
         due = self._in_turn(list(filter(self._may_begin, calls)))
         if first is not None and self._may_have_canceled(first):
             due = [call for call in due if call.kind != "run"]
+        is_any_ready = bool(due)
         if any(map(self._is_live_work, due)) and self._approaches_cleanup(first):
             due = [call for call in due if not self._is_live_work(call)]
-            if not due and first is None:
-                return
+        if any(call.is_cleanup and call.step is None for call in due) and self._misses_work():
+            due = [call for call in due if not call.is_cleanup or call.step is not None]
         if due:
             await self._begin(due)
         elif first is None:
-            await self._rest()
+            if not is_any_ready:
+                await self._rest()
         elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
 
+    def _misses_work(self) -> bool:
+        """Whether a new cleanup step may have to end stored work that a slow branch of a replay has
+        yet to call."""
+        is_missing = self._ends_branches and self.log.has_uncalled_work and not self._are_idle()
+        if not (is_missing and self._holds_for(_EXCLUSIVE_SECONDS)):
+            return False
+        self._limit_time(_INSPECTION_SECONDS)
+        return True
+
     def _is_live_work(self, call: Call) -> bool:
         is_work = call.kind in ("run", "child") and not call.is_cleanup
-        return is_work and call.branch not in ("abandoned", "canceled") and not self._is_refused(call)
+        return is_work and call.branch in ("live", "left") and not self._is_refused(call)
 
     def _approaches_cleanup(self, first: Call | None) -> bool:
         """Whether a replay is on its way to a stored cleanup step, which may end the branch of due
@@ -1222,21 +1233,21 @@ class StepExecution:
             is_idle = self.branches.is_async and self._are_idle()
             if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
                 return True
-            if self._waits_for_rival(step, order):
+            if self.log.would_overtake(step, order) and self._waits_for_rival(step, order):
                 return True
             self.log.skip_uncalled()
         return False
 
     def _waits_for_rival(self, step: Json, order: float) -> bool:
         """An outcome that overtakes an earlier one can change a race's winner, so this is long."""
-        is_race = self.log.would_overtake(step, order) and self.branches.are_racing
-        if not (is_race or self.log.fails_beside(step, order)) or self._are_idle():
+        # Failures race to end a `gather`.
+        is_first_failure = step["state"] == "failed" and self.log.is_failure_at(order)
+        if not (self.branches.are_racing or is_first_failure) or self._are_idle():
             return False
         if self._holds_for(_EXCLUSIVE_SECONDS):
             self._limit_time(_INSPECTION_SECONDS)
             return True
-        if has_finished(step):
-            self._overtaken = step["name"]
+        self._overtaken = step["name"]
         return False
 
     def _holds_for(self, seconds: float) -> bool:

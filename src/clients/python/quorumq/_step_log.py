@@ -26,10 +26,9 @@ def is_untaken(step: Json) -> bool:
     return step["state"] == "completed" and bool(step.get("provisional"))
 
 
-def is_cleanup_work(step: Json) -> bool:
-    """Unlike a wait, such a step takes turns with other work if it is a compensation."""
-    is_work = step["kind"] in ("run", "child") or step.get("rounds")
-    return bool(is_work and step.get("cleanup") and "waived" not in step)
+def is_work_step(step: Json) -> bool:
+    """Unlike a wait or a checkpoint, such a step takes turns with compensations."""
+    return step["kind"] in ("run", "child")
 
 
 def round_prefix(loop: str, number: int) -> str:
@@ -292,7 +291,7 @@ class StepLog:
         called; 0 = none."""
         names = self._cleanups - self.used
         steps = self._in_sequence() if names else []
-        work = filter(is_cleanup_work, steps)
+        work = (one for one in steps if is_work_step(one) or one.get("rounds"))
         return max((one["sequence"] for one in work if one["name"] in names), default=0)
 
     def precedes_uncalled_work(self, call: Call) -> bool:
@@ -318,14 +317,15 @@ class StepLog:
             self._earlier.pop()
         return self._earlier[-1] if self._earlier else None
 
-    def fails_beside(self, step: Json, order: float) -> bool:
-        """Whether the outcome with this order is a failure that concerns an uncalled step: that has
-        failed first, as `gather` must find again, or is work which a cleanup would have to end."""
-        is_work = step["kind"] in ("run", "child") and not step.get("cleanup")
-        is_open = is_work and not has_finished(step) and not self._is_left_over(step["name"])
-        is_rival = step["state"] == "failed" and self.would_overtake(step, order)
+    def is_failure_at(self, order: float) -> bool:
         failures = (one for one in self.steps.values() if one["state"] in ("failed", "canceled"))
-        return (is_open or is_rival) and any(one.get("order") == order for one in failures)
+        return any(one.get("order") == order for one in failures)
+
+    @property
+    def has_uncalled_work(self) -> bool:
+        """Whether a `run` or a child is unfinished, and has not been called."""
+        work = (one for one in self._in_sequence() if is_work_step(one) and not one.get("cleanup"))
+        return any(not has_finished(one) and one["name"] not in self.used for one in work)
 
     def would_overtake(self, step: Json, order: float) -> bool:
         """Whether the outcome with this order must follow that of a step."""

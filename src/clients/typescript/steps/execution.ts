@@ -41,14 +41,7 @@ import {
 import { currentBurst, inNextTurn } from "./next-turn.ts";
 import { failureFieldsOf, failureOfRejected, isUnstorableError } from "./outcome-fields.ts";
 import { markStepError } from "./step-errors.ts";
-import {
-  hasFinished,
-  isCleanupWork,
-  isUntaken,
-  roundPrefix,
-  StepLog,
-  startOf,
-} from "./step-log.ts";
+import { hasFinished, isUntaken, isWorkStep, roundPrefix, StepLog, startOf } from "./step-log.ts";
 import { StepPromise } from "./step-promise.ts";
 
 const noStep = { name: "", isCleanup: false, isOutOfAttempts: false };
@@ -242,7 +235,7 @@ export class StepExecution implements StepListener {
       this.suspect(call);
     }
     this.learn(call);
-    if (call.isCompensation && call.step) this.replaysCompensation ||= isCleanupWork(call.step);
+    if (call.isCompensation && call.step) this.replaysCompensation ||= isWorkStep(call.step);
     this.isCollecting = false;
     if (!isPrompt) this.activeMs = realClock.monotonicMs();
     for (;;) {
@@ -486,7 +479,7 @@ export class StepExecution implements StepListener {
   /** Whether a handler that has returned must wait for `finishBranches`. */
   get owesSteps(): boolean {
     for (const loop of this.loops.values()) if (!StepPromise.hasLostRace(loop)) return true;
-    return this.owesCalls || this.hasLateSteps || this.log.hasUncalledRetry;
+    return this.owesCalls || this.hasLateSteps || this.owesBranch;
   }
 
   /** Counts the branches that an error leaves behind as those of the handler, until their round ends. */
@@ -503,10 +496,21 @@ export class StepExecution implements StepListener {
 
   /** Whether one of them is not in the function of a step. */
   get hasWorkingBranch(): boolean {
+    return this.hasMoreBranchesThan((call) => call.isBusy);
+  }
+
+  private hasMoreBranchesThan(test: (call: Call) => boolean): boolean {
     let count = 0;
     for (const { pending } of this.branches.values()) count += pending;
-    for (const call of this.calls) if (call.isBusy) count--;
+    for (const call of this.calls) if (test(call)) count--;
     return count > 0;
+  }
+
+  /** Whether a branch is yet to reach a step that an earlier execution has begun, or may have before a cleanup. */
+  private get owesBranch(): boolean {
+    return (
+      this.log.hasUncalledWork || (this.ended.pending > 0 && this.hasMoreBranchesThan(() => true))
+    );
   }
 
   get owesCalls(): boolean {
@@ -585,7 +589,7 @@ export class StepExecution implements StepListener {
     const branchMs = () =>
       constants.clientStepExclusiveMs + Math.max(0, beganMs - this.deliveredRealMs);
     const awaitsBranch = () =>
-      this.phase === "finishing" ? this.log.hasUncalledRetry : this.hasWorkingBranch;
+      this.phase === "finishing" ? this.owesBranch : this.hasWorkingBranch;
     const mayCall = () =>
       this.enteringLoops > 0 ||
       (this.hasLateSteps && this.waitsForCallBefore(Number.POSITIVE_INFINITY)) ||
@@ -1159,7 +1163,8 @@ export class StepExecution implements StepListener {
   private startAtOnce(call: Call): boolean {
     if (!this.isUsual || this.hasUnknownBranches || !call.isDue) return false;
     if (!this.mayBegin(call) || this.needsConfirmation(call)) return false;
-    if (this.isLiveWork(call) && this.log.uncalledCleanup > 0) return false;
+    if (this.missesWork(call) || (this.isLiveWork(call) && this.log.uncalledCleanup > 0))
+      return false;
     if (this.calls.size > 1 && this.inTurn([call]).length === 0) return false;
     this.start(call);
     return true;
@@ -1277,8 +1282,11 @@ export class StepExecution implements StepListener {
     if (this.phase === "probing") for (const call of this.calls) call.feignRefusal();
     const isDue = (call: Call) => (call.isDue || this.mustEnd(call)) && this.mayBegin(call);
     const ready = this.inTurn([...this.calls].filter(isDue));
-    const waits = ready.some(this.isLiveWork) && this.approachesCleanup();
-    const due = waits ? ready.filter((call) => !this.isLiveWork(call)) : ready;
+    let due = ready;
+    if (due.some(this.isLiveWork) && this.approachesCleanup())
+      due = due.filter((call) => !this.isLiveWork(call));
+    if (due.some(this.missesWork) && this.holdsFor(constants.clientStepExclusiveMs, true))
+      due = due.filter((call) => !this.missesWork(call));
     if (due.some((call) => this.needsConfirmation(call))) {
       await this.confirm((fields) => this.link.send("confirm", fields));
       return this.changed();
@@ -1297,6 +1305,10 @@ export class StepExecution implements StepListener {
     this.log.merge(next.step as StoredStep);
     this.changed();
   }
+
+  /** Whether a new cleanup step may have to end stored work that a slow branch of a replay has yet to call. */
+  private readonly missesWork = ({ spec, step }: Call): boolean =>
+    spec.isCleanup && step === undefined && this.ended.pending > 0 && this.log.hasUncalledWork;
 
   private readonly isLiveWork = (call: Call): boolean => {
     const { kind, isCleanup } = call.spec;
@@ -1371,7 +1383,7 @@ export class StepExecution implements StepListener {
     for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
       if (startOf(step) > order) return false;
       if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
-      if (this.waitsForRival(step, order)) return true;
+      if (this.log.wouldOvertake(step, order) && this.waitsForRival(step, order)) return true;
       this.log.skipUncalled();
     }
     return false;
@@ -1380,10 +1392,11 @@ export class StepExecution implements StepListener {
   /** An outcome that overtakes an earlier one can change the winner of a race, so this wait is long. */
   private waitsForRival(step: StoredStep, order: number): boolean {
     const mayRace = ({ spec }: Call) => spec.promise !== null && StepPromise.mayRace(spec.promise);
-    const isRace = this.log.wouldOvertake(step, order) && this.some(mayRace);
-    if (!isRace && !this.log.failsBeside(step, order)) return false;
+    // Failures race to reject a `Promise.all`.
+    if (!this.some(mayRace) && !(step.state === "failed" && this.log.isFailureAt(order)))
+      return false;
     if (this.holdsFor(constants.clientStepExclusiveMs, true)) return true;
-    if (hasFinished(step)) this.overtaken = step.name;
+    this.overtaken = step.name;
     return false;
   }
 

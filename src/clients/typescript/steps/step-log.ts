@@ -17,9 +17,9 @@ export function startOf({ sequence, order }: StoredStep): number {
   return sequence ?? order ?? Number.MAX_SAFE_INTEGER;
 }
 
-/** Unlike a wait, such a step takes turns with other work if it is a compensation. */
-export function isCleanupWork({ cleanup, waived, kind, rounds = 0 }: StoredStep): boolean {
-  return cleanup === true && !waived && (kind === "run" || kind === "child" || rounds > 0);
+/** Unlike a wait or a checkpoint, such a step takes turns with compensations. */
+export function isWorkStep({ kind }: StoredStep): boolean {
+  return kind === "run" || kind === "child";
 }
 
 export class StepLog {
@@ -37,7 +37,7 @@ export class StepLog {
   /** The names that the handler has called. */
   readonly used = new Set<string>();
   private readonly steps = new Map<string, StoredStep>();
-  private lateRetries: readonly string[] = [];
+  private lateWork: readonly StoredStep[] = [];
   /** The steps that an earlier execution called after work outside steps, from the last to begin. */
   private late: StoredStep[] = [];
   /** The stored cleanup steps that the handler may not have called yet, and that no retry has waived. */
@@ -113,9 +113,7 @@ export class StepLog {
       ({ leadMs, cleanup }) => leadMs !== undefined && (cleanup || isReplayed),
     );
     this.late.sort((a, b) => startOf(b) - startOf(a));
-    this.lateRetries = this.late
-      .filter((step) => step.kind === "run" && this.isOpenWork(step))
-      .map(({ name }) => name);
+    this.lateWork = this.late.filter((one) => isWorkStep(one) && !one.cleanup && !hasFinished(one));
     this.add(response);
     const isPinned = ({ pinned, name }: StoredStep) => pinned && !this.isLeftOver(name);
     this.pinned = response.ending ? null : (steps.find(isPinned)?.name ?? null);
@@ -180,7 +178,8 @@ export class StepLog {
   get uncalledCleanup(): number {
     if (this.cleanups.length === 0) return 0;
     const names = new Set(this.cleanups.filter((name) => !this.used.has(name)));
-    const counts = (step: StoredStep) => names.has(step.name) && isCleanupWork(step);
+    const counts = (step: StoredStep) =>
+      names.has(step.name) && (isWorkStep(step) || !!step.rounds);
     return names.size === 0 ? 0 : (this.inSequence().findLast(counts)?.sequence ?? 0);
   }
 
@@ -206,32 +205,15 @@ export class StepLog {
     return isEarlier && Number.isFinite(order) && !isUntaken(step) && !this.isLeftOver(step.name);
   }
 
-  /**
-   * Returns whether the outcome with this order is a failure that concerns an uncalled step: that has failed
-   * first, as `Promise.all` must find again, or is work which a cleanup would have to end.
-   */
-  failsBeside(step: StoredStep, order: number): boolean {
-    const isRival = step.state === "failed" && this.wouldOvertake(step, order);
-    const isFailure = ({ state }: StoredStep) => state === "failed" || state === "canceled";
-    return (
-      (isRival || this.isOpenWork(step)) &&
-      this.some((one) => one.order === order && isFailure(one))
+  isFailureAt(order: number): boolean {
+    return this.some(
+      (one) => one.order === order && (one.state === "failed" || one.state === "canceled"),
     );
   }
 
-  /** Whether a `run` that an earlier execution called late is between two attempts, and has not been called. */
-  get hasUncalledRetry(): boolean {
-    return this.lateRetries.some((name) => !this.used.has(name) && !this.isLeftOver(name));
-  }
-
-  private isOpenWork(step: StoredStep): boolean {
-    const { name, kind, cleanup } = step;
-    return (
-      (kind === "run" || kind === "child") &&
-      !cleanup &&
-      !hasFinished(step) &&
-      !this.isLeftOver(name)
-    );
+  /** Whether a `run` or a child that an earlier execution called late is unfinished, and has not been called. */
+  get hasUncalledWork(): boolean {
+    return this.lateWork.some(({ name }) => !this.used.has(name) && !this.isLeftOver(name));
   }
 
   /** Stops waiting for that step, which the code no longer has. */
