@@ -46,6 +46,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runTrial(generateTrial(84040212, true)));
   // A replay refunded before a slower branch had reached its canceled child.
   await assertAgrees(await runSeed(85030413));
+  // A slow branch missed its cleanup, because an error outside steps had abandoned it.
+  await assertAgrees(await runTrial(generateTrial(86030380, true)));
 });
 
 const calm: Trial = {

@@ -228,7 +228,7 @@ export class StepExecution implements StepListener {
       call.isCompensation = this.hasCompensations = true;
       call.hasTurn = this.compensates === "turn";
     }
-    if (spec.isCleanup) this.suspectBranches();
+    if (spec.isCleanup) this.suspectBranches(spec.name);
     else if (this.ended.pending > 0 || this.hasUnknownBranches) {
       call.hasAbandonedCaller = isInAbandonedBranch();
       if (call.hasAbandonedCaller) call.afterOrder = Number.POSITIVE_INFINITY;
@@ -249,9 +249,14 @@ export class StepExecution implements StepListener {
   }
 
   /** A refund must be the last thing that happens to a charge, so a cleanup step ends the abandoned branches. */
-  private suspectBranches(): void {
-    for (const branches of [...this.branches.values(), ...justAbandoned()])
-      this.ended.include(branches);
+  private suspectBranches(name: string): void {
+    // An error that is no step's has not made its branches those of the handler.
+    for (const branches of justAbandoned()) {
+      if ([...this.branches.values()].includes(branches)) continue;
+      const prefixes = [...this.rounds].map(([loop, round]) => roundPrefix(loop, round));
+      this.branchesOf(prefixes.findLast((one) => name.startsWith(one)) ?? "").include(branches);
+    }
+    for (const branches of this.branches.values()) this.ended.include(branches);
     for (const call of this.calls) this.suspect(call);
   }
 
@@ -329,7 +334,7 @@ export class StepExecution implements StepListener {
   /** Registers a loop, and returns its stored step, if any, once the steps are open. */
   async enterLoop(name: string, promise: StepPromise, isCleanup: boolean) {
     this.reserve(name);
-    if (isCleanup) this.suspectBranches();
+    if (isCleanup) this.suspectBranches(name);
     this.enteringLoops++;
     try {
       await this.opened();
@@ -485,8 +490,13 @@ export class StepExecution implements StepListener {
   /** Counts the branches that an error leaves behind as those of the handler, until their round ends. */
   claimBranches(error: unknown, { prefix = "", rounds = [] }: Partial<BranchScope> = {}): void {
     if (this.isDisposed || this.isDropped(rounds)) return;
+    this.branchesOf(prefix).claim(error);
+  }
+
+  private branchesOf(prefix: string): Branches {
     const branches = this.branches.get(prefix) ?? new Branches(this.changed);
-    this.branches.set(prefix, branches.claim(error));
+    this.branches.set(prefix, branches);
+    return branches;
   }
 
   private dropBranches(prefix: string): void {
