@@ -37,7 +37,8 @@ test("random programs behave like one run without crashes", async () => {
   // A cleanup's wait does not keep an interrupted step from running again.
   await assertAgrees(await runSeed(69538049));
   // A limiter delayed a replay, whose `Promise.all` then rejected with another error.
-  await assertAgrees(await runTrial(generateTrial(82020746, true)));
+  for (const seed of [82020746, 88020718])
+    await assertAgrees(await runTrial(generateTrial(seed, true)));
   // It also hid a step between two attempts from the refund, which that step then followed.
   await assertAgrees(await runTrial(generateTrial(82030437, true)));
   // A slow replay completed its task before it had reached such a step.

@@ -1233,16 +1233,15 @@ class StepExecution:
             is_idle = self.branches.is_async and self._are_idle()
             if not is_idle and self._holds_for(_LEAD_SECONDS + 4 * step["leadMs"] / 1000):
                 return True
-            if self.log.would_overtake(step, order) and self._waits_for_rival(step, order):
+            if self.log.would_overtake(step, order) and self._waits_for_rival(step):
                 return True
             self.log.skip_uncalled()
         return False
 
-    def _waits_for_rival(self, step: Json, order: float) -> bool:
+    def _waits_for_rival(self, step: Json) -> bool:
         """An outcome that overtakes an earlier one can change a race's winner, so this is long."""
         # Failures race to end a `gather`.
-        is_first_failure = step["state"] == "failed" and self.log.is_failure_at(order)
-        if not (self.branches.are_racing or is_first_failure) or self._are_idle():
+        if not (self.branches.are_racing or step["state"] == "failed") or self._are_idle():
             return False
         if self._holds_for(_EXCLUSIVE_SECONDS):
             self._limit_time(_INSPECTION_SECONDS)

@@ -317,10 +317,6 @@ class StepLog:
             self._earlier.pop()
         return self._earlier[-1] if self._earlier else None
 
-    def is_failure_at(self, order: float) -> bool:
-        failures = (one for one in self.steps.values() if one["state"] in ("failed", "canceled"))
-        return any(one.get("order") == order for one in failures)
-
     @property
     def has_uncalled_work(self) -> bool:
         """Whether a `run` or a child is unfinished, and has not been called."""

@@ -1393,18 +1393,17 @@ export class StepExecution implements StepListener {
     for (let step = this.log.firstUncalled(); step; step = this.log.firstUncalled()) {
       if (startOf(step) > order) return false;
       if (this.holdsFor(constants.clientStepLeadMs + 4 * (step.leadMs ?? 0))) return true;
-      if (this.log.wouldOvertake(step, order) && this.waitsForRival(step, order)) return true;
+      if (this.log.wouldOvertake(step, order) && this.waitsForRival(step)) return true;
       this.log.skipUncalled();
     }
     return false;
   }
 
   /** An outcome that overtakes an earlier one can change the winner of a race, so this wait is long. */
-  private waitsForRival(step: StoredStep, order: number): boolean {
+  private waitsForRival(step: StoredStep): boolean {
     const mayRace = ({ spec }: Call) => spec.promise !== null && StepPromise.mayRace(spec.promise);
     // Failures race to reject a `Promise.all`.
-    if (!this.some(mayRace) && !(step.state === "failed" && this.log.isFailureAt(order)))
-      return false;
+    if (!this.some(mayRace) && step.state !== "failed") return false;
     if (this.holdsFor(constants.clientStepExclusiveMs, true)) return true;
     this.overtaken = step.name;
     return false;

@@ -205,12 +205,6 @@ export class StepLog {
     return isEarlier && Number.isFinite(order) && !isUntaken(step) && !this.isLeftOver(step.name);
   }
 
-  isFailureAt(order: number): boolean {
-    return this.some(
-      (one) => one.order === order && (one.state === "failed" || one.state === "canceled"),
-    );
-  }
-
   /** Whether a `run` or a child that an earlier execution called late is unfinished, and has not been called. */
   get hasUncalledWork(): boolean {
     return this.lateWork.some(({ name }) => !this.used.has(name) && !this.isLeftOver(name));
