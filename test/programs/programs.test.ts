@@ -49,6 +49,8 @@ test("random programs behave like one run without crashes", async () => {
   await assertAgrees(await runSeed(85030413));
   // A slow branch missed its cleanup, because an error outside steps had abandoned it.
   await assertAgrees(await runTrial(generateTrial(86030380, true)));
+  // The loser of a race calls a cleanup step after the body of its round has returned.
+  await assertAgrees(await runSeed(91020745));
 });
 
 const calm: Trial = {

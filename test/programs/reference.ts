@@ -79,6 +79,8 @@ export class Reference {
   hasThrownCancel = false;
   /** Whether the handler has ended. The task's end may then cancel what is left. */
   hasEnded = false;
+  /** The prefixes of the rounds whose bodies have returned. */
+  readonly endedRounds: string[] = [];
   private readonly settlers = new Map<string, (outcome: Outcome) => void>();
 
   constructor(around: Surroundings) {
@@ -91,7 +93,8 @@ export class Reference {
 
   add(name: string, isCleanup: boolean, rules: CallRules): Promise<unknown> {
     const isRefused = this.isCanceled && !isCleanup && !rules.isLoop;
-    this.calls.set(name, Object.assign(rules, { name, isCleanup, isRefused }));
+    const isDropped = this.endedRounds.some((prefix) => name.startsWith(prefix));
+    this.calls.set(name, Object.assign(rules, { name, isCleanup, isRefused, isDropped }));
     const promise = new Promise((resolve, reject) =>
       this.settlers.set(name, (one) => ("error" in one ? reject(one.error) : resolve(one.value))),
     );
@@ -252,6 +255,7 @@ export class ReferenceSteps implements Steps {
           done: (value) => outcomes.push({ value }),
         });
         owner.drop(`${name}/${round}/`);
+        owner.endedRounds.push(`${name}/${round}/`);
       }
     };
     repeat().catch((error: unknown) =>
