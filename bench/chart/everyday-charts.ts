@@ -18,7 +18,6 @@ function read(name: string): EverydayResults | null {
 
 /** The README's panels: the saved file, its shape and figure, and a heading. */
 const panels = [
-  ["long", "sustained", "fifth minute", "Created and completed, in the fifth minute"],
   ["shapes", "mixed", "add", "Created, in 10 queues with 3 priorities"],
   ["shapes", "mixed", "work", "Completed, in 10 queues with 3 priorities"],
 ] as const;
