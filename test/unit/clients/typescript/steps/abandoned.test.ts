@@ -350,8 +350,27 @@ describe("a new child of an abandoned branch throws `canceled`, and the branch c
     });
     await task.advance("1h");
     assert.deepEqual([(await task.handle.get()).state, conflicts], ["completed", 1]);
+    // The error of a canceled child is not the `canceled` of a step.
     assert.equal(effects.length, 1);
+    assert.notEqual(effects[0], "undo canceled");
   });
+
+  for (const code of ["insufficient_storage", "rate_limited", "lease_lost"])
+    for (const parkedExecutions of [0, 10])
+      test(`if its refusal first fails with ${code} (${parkedExecutions} parked)`, async (t) => {
+        const { effects, handler, payment } = order();
+        let refusals = 0;
+        const { advance, handle } = await startTask(t, handler, {
+          others: [payment],
+          worker: { parkedExecutions },
+          intercept: async (items, forward) =>
+            items.some(({ op }) => op === "refuse") && ++refusals === 1
+              ? itemError(items, code)
+              : forward(),
+        });
+        await advance("1h");
+        assert.deepEqual([(await handle.get()).state, ...effects], ["completed", "undo canceled"]);
+      });
 
   test("in runHandler", async () => {
     const { effects, handler } = order();
