@@ -137,6 +137,8 @@ class TaskCheck {
       isKept: (name) =>
         !!this.restart?.steps.includes(name) && !this.restart.provisional.includes(name),
       childOf: ({ path }) => this.childAsSeen(path),
+      lastEventMs: ({ path }) =>
+        history.events.findLast((one) => `${one.task}>`.startsWith(`${path}>`))?.ms ?? 0,
     });
     const world: World = {
       attempt: (name, input) => {

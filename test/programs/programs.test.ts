@@ -1,6 +1,8 @@
 /** A short run of random programs with fixed seeds. `npm run test:programs` is the long one. */
-import { equal, ok } from "node:assert/strict";
+import { equal, ok, rejects } from "node:assert/strict";
+import { hash } from "node:crypto";
 import { test } from "node:test";
+import { checkHistory } from "./check.ts";
 import { DurableRun } from "./durable.ts";
 import { generateTrial, type Trial } from "./generator.ts";
 import type { Node } from "./program.ts";
@@ -12,45 +14,58 @@ async function assertAgrees(failure: Failure | null): Promise<void> {
 
 test("random programs behave like one run without crashes", async () => {
   for (let seed = 1; seed <= 30; seed++) await assertAgrees(await runSeed(seed));
+});
+
+const regressions = [
   // A parked handler holds permits, and its task finishes on another worker.
-  await assertAgrees(await runSeed(5164));
+  generateTrial(5164),
   // A step that began after the handler's return got no second attempt.
-  await assertAgrees(await runSeed(829060262));
+  generateTrial(829060262),
   // A handler whose first step the server had never heard of continued after its task's hook had begun.
-  await assertAgrees(await runSeed(620409826));
+  generateTrial(620409826),
   // A child of a `Promise.all` is retried after its sibling has compensated.
-  await assertAgrees(await runSeed(381900571));
+  generateTrial(381900571),
   // A canceled handler throws an error of its own, and has a hook.
-  await assertAgrees(await runSeed(269357318));
+  generateTrial(269357318),
   // A sleep ends after its handler has failed in another branch.
-  await assertAgrees(await runSeed(776298124));
+  generateTrial(776298124),
   // A retry reopened a step that a cleanup had ended.
-  await assertAgrees(await runSeed(200469));
+  generateTrial(200469),
   // The refusal of an abandoned child had no place among the outcomes.
-  await assertAgrees(await runSeed(420621033));
+  generateTrial(420621033),
   // The id of a refused child, which nothing awaited, kept an interrupted step from running again.
-  await assertAgrees(await runSeed(174048738));
+  generateTrial(174048738),
   // After a crash, an abandoned loop began a round before the replay had reached the refund.
-  await assertAgrees(await runSeed(77050229));
+  generateTrial(77050229),
   // The same happened at a limiter, and with a cancel the step counted as interrupted.
-  for (const seed of [77090789, 228946657]) await assertAgrees(await runSeed(seed));
+  generateTrial(77090789),
+  generateTrial(228946657),
   // A cleanup's wait does not keep an interrupted step from running again.
-  await assertAgrees(await runSeed(69538049));
+  generateTrial(69538049),
   // A limiter delayed a replay, whose `Promise.all` then rejected with another error.
-  for (const seed of [82020746, 88020718])
-    await assertAgrees(await runTrial(generateTrial(seed, true)));
+  generateTrial(82020746, true),
+  generateTrial(88020718, true),
   // It also hid a step between two attempts from the refund, which that step then followed.
-  await assertAgrees(await runTrial(generateTrial(82030437, true)));
+  generateTrial(82030437, true),
   // A slow replay completed its task before it had reached such a step.
-  await assertAgrees(await runSeed(83030150));
+  generateTrial(83030150),
   // After a crash and a refund, a task completed while an interrupted step was at a limiter.
-  await assertAgrees(await runTrial(generateTrial(84040212, true)));
+  generateTrial(84040212, true),
   // A replay refunded before a slower branch had reached its canceled child.
-  await assertAgrees(await runSeed(85030413));
+  generateTrial(85030413),
   // A slow branch missed its cleanup, because an error outside steps had abandoned it.
-  await assertAgrees(await runTrial(generateTrial(86030380, true)));
+  generateTrial(86030380, true),
   // The loser of a race calls a cleanup step after the body of its round has returned.
-  await assertAgrees(await runSeed(91020745));
+  generateTrial(91020745),
+];
+
+test("the programs that have found faults behave like one run without crashes", async () => {
+  equal(
+    hash("sha1", JSON.stringify(regressions)),
+    "e73b671b2ff0f7b5326339310b8a771f25c6c7e4",
+    "If the generator has changed, these seeds no longer guard their fixes. Write their trials out first.",
+  );
+  for (const trial of regressions) await assertAgrees(await runTrial(trial));
 });
 
 const calm: Trial = {
@@ -438,4 +453,25 @@ test("a race keeps its winner if a repeated request finds that the rival has fin
   const body: Node = { kind: "seq", nodes: [{ kind: "race", id: 1, nodes }, ...after] };
   const faults = [{ kind: "lost response", at: 4 }] as const;
   await assertAgrees(await runTrial({ ...calm, parks: false, faults, programs: [{ body }] }));
+});
+
+test("a cleanup's sleep begins when the child that it has canceled has compensated", async () => {
+  const undo: Node = { kind: "run", id: 4, ms: 8000, fails: 1, maxAttempts: 3, cleanup: true };
+  const program = { body: { kind: "try", body: { kind: "run", id: 3 }, finally: undo } as const };
+  const all = bothOf({ kind: "child", id: 5, program }, { ...failing(6), ms: 5 } as Node);
+  const body: Node = {
+    kind: "try",
+    body: all,
+    catch: { kind: "sleep", id: 7, ms: 1, cleanup: true },
+  };
+  const trial = { ...calm, attemptMsMax: 8000, programs: [{ body }] };
+  const history = await new DurableRun(trial).run();
+  await checkHistory(history);
+  const slept = history.events.find((event) => event.kind === "saw" && event.name === "n7");
+  ok(slept && slept.ms >= 16_000, `ended at ${slept?.ms}`);
+  // The wait for the child excuses no further delay.
+  const events = history.events.map((one) =>
+    one === slept ? { ...one, ms: one.ms + 16_000 } : one,
+  );
+  await rejects(checkHistory({ ...history, events }), /an outcome came late/u);
 });

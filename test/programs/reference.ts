@@ -36,6 +36,8 @@ export interface Surroundings {
   /** Whether the step began before a retry, which has kept it. */
   isKept(name: string): boolean;
   childOf(job: Job): { readonly state: string; readonly result?: unknown } | undefined;
+  /** When a child or one of its descendants last did something. */
+  lastEventMs(job: Job): number;
 }
 
 export interface ReferenceCall {
@@ -160,6 +162,16 @@ export class ReferenceSteps implements Steps {
     return around.isKept(this.prefix + name) ? firstSeenMs : nowMs;
   }
 
+  /** Returns by how much a wait that is called now begins later. A cleanup waits for the children that it cancels. */
+  private delayOfWait(startMs: number): () => number {
+    const { owner } = this;
+    const earlier = this.isCleanup ? [...owner.calls.values()] : [];
+    return () => {
+      const ended = earlier.flatMap((call) => (owner.mayBeEnded(call) && call.child) || []);
+      return Math.max(0, ...ended.map(({ job }) => owner.around.lastEventMs(job) - startMs));
+    };
+  }
+
   /** Whether a cancel ends a wait before this time. */
   private isCanceledBefore(ms: number): boolean {
     return !this.isCleanup && this.owner.around.canceledMs < ms;
@@ -192,11 +204,13 @@ export class ReferenceSteps implements Steps {
   }
 
   sleep(name: string, duration: string) {
-    const endMs = this.startOfWait(name) + msOf(duration);
+    const startMs = this.startOfWait(name);
+    const endMs = startMs + msOf(duration);
+    const delayMs = this.delayOfWait(startMs);
     const hasEnded = () => endMs <= this.owner.nowMs && !this.isCanceledBefore(endMs);
     return this.add(name, {
       outcomes: () => (hasEnded() ? [{ value: undefined }] : []),
-      dueMs: () => endMs,
+      dueMs: () => endMs + delayMs(),
     });
   }
 
@@ -204,6 +218,7 @@ export class ReferenceSteps implements Steps {
     const { signals } = this.owner.around;
     const startMs = this.startOfWait(name);
     const endMs = startMs + msOf(timeout);
+    const delayMs = this.delayOfWait(startMs);
     const oldest = () => signals.find((one) => one.name === signal);
     const outcomes = () => {
       const { ms = never, payload } = oldest() ?? {};
@@ -215,7 +230,8 @@ export class ReferenceSteps implements Steps {
     };
     return this.add(name, {
       outcomes,
-      dueMs: () => Math.min(endMs, Math.max(startMs, oldest()?.ms ?? never)),
+      dueMs: () =>
+        Math.min(endMs + delayMs(), Math.max(startMs + delayMs(), oldest()?.ms ?? never)),
       onSettled: (outcome) => {
         const taken = "value" in outcome && outcome.value !== undefined && oldest();
         if (taken) signals.splice(signals.indexOf(taken), 1);
