@@ -68,11 +68,11 @@ export function suspend(steps: TaskSteps, change: StepChange): QueueError | null
 
 /** If a step has failed under this lease, its error becomes that of the task, as after a nack. */
 function operationOf(steps: TaskSteps, { name }: StepChange, flags: number) {
+  if ((flags & stepFlags.awaitsRetry) === 0) return operations.suspend;
   const failed = name === "" ? null : steps.step(name);
   const isRetrying = failed?.kind === entryKind.run && failed.state === entryState.waiting;
   const value = isRetrying ? steps.wholeValue(failed) : null;
-  if (failed === null || value === null)
-    return flags & stepFlags.awaitsRetry ? operations.handBack : operations.suspend;
+  if (failed === null || value === null) return operations.handBack;
   recordFailure(
     steps.state,
     steps,

@@ -15,6 +15,15 @@ async function awaitSignal(node: StepNode, lease: Lease, name: string): Promise<
   await node.suspend(lease, name);
 }
 
+test("a task waits if none of the awaited steps is retrying, even if another has failed", async () => {
+  const node = await StepNode.start();
+  const lease = await node.open();
+  await node.op(lease, "fail", "charge", { error: "busy" });
+  await node.op(lease, "wait", "go");
+  await node.op(lease, "suspend", "charge", { names: ["go"] });
+  assertHas(await node.task(lease.id), { state: "waiting" });
+});
+
 async function count(node: StepNode, filter: object): Promise<unknown> {
   return (await node.must("POST /tasks/count", "", filter))["count"];
 }
