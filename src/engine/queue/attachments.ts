@@ -20,9 +20,17 @@ export interface Attachments {
   ): void;
   /**
    * Returns whether a task that is about to be canceled or to fail (`to`) must first run its cleanup,
-   * or is doing so.
+   * or is doing so. A running child without steps has none, but finishes its attempt in the same way.
+   * @param endsAttempt - whether the worker or the lease's expiry ends the task's attempt with this move
    */
-  cleanupOf(block: TaskBlock, offset: number, to: number): "none" | "due" | "running";
+  cleanupOf(
+    block: TaskBlock,
+    offset: number,
+    to: number,
+    endsAttempt?: boolean,
+  ): "none" | "due" | "running";
+  /** Returns the RESULT with which such a child is canceled unless its attempt succeeds; null for other tasks. */
+  pendingCancelOf(block: TaskBlock, offset: number): number | null;
   /**
    * Records how the task ends after its cleanup. It must move no task.
    * @param reason - the FAILURE_REASON that it then gets, or the RESULT if it is canceled

@@ -251,7 +251,7 @@ export interface SettleResult {
    * time.
    */
   readonly times: Float64Array;
-  /** For a nack, postpone or abandon, one of `settleEndings`. */
+  /** For a nack, postpone or abandon, one of `settleEndings`. For a heartbeat, whether a cancel is pending. */
   readonly endings: Uint8Array;
 }
 

@@ -292,7 +292,16 @@ export class Transition {
       assert(false, "a valid move", from, to);
     }
     const attachments = block.hasOptionalColumns ? state.attachmentsOf(block, offset) : null;
-    if (attachments !== null && this.defersEnd(attachments, operation, offset, to)) return;
+    if (attachments !== null) {
+      const hasFailed = from === leased && to !== completed && !operation.revokesLease;
+      const reason = hasFailed ? attachments.pendingCancelOf(block, offset) : null;
+      if (reason !== null) {
+        state.setResult(block, offset, reason);
+        this.execute(withoutFailedTask(operation), offset, from, canceled, 0);
+        return;
+      }
+      if (this.defersEnd(attachments, operation, offset, to)) return;
+    }
     // A nack or hand-back would run an old payload after the newer one.
     if (
       from === leased &&
@@ -322,7 +331,7 @@ export class Transition {
   private defersEnd(attachments: Attachments, operation: Operation, offset: number, to: number) {
     if ((to !== canceled && to !== failed) || operation.skipsCleanup) return false;
     const { block, state } = this;
-    const cleanup = attachments.cleanupOf(block, offset, to);
+    const cleanup = attachments.cleanupOf(block, offset, to, !operation.revokesLease);
     if (cleanup !== "due") return cleanup === "running" && to === canceled;
     const result = block.get(col.RESULT, offset);
     const cancelReason = cancelReasonOf(result) === null ? 0 : result;
@@ -336,9 +345,8 @@ export class Transition {
       state.events.leaseCanceled(block, offset, token, block.workerOf(offset), "cleanup");
       this.isChanged = true;
     } else {
-      const { outcome, event } = operation;
-      const effects = { outcome, event: event === "failed" ? "nacked" : event };
-      this.move({ ...operations.beginCleanup, ...effects }, offset, ready);
+      const { outcome, event } = withoutFailedTask(operation);
+      this.move({ ...operations.beginCleanup, outcome, event }, offset, ready);
     }
     block.set(col.ATTEMPTS, offset, keepsLease ? 1 : 0);
     state.setOptional(block, col.STARTED, offset, 1);
@@ -737,6 +745,11 @@ export class Transition {
       if (event !== null && event !== "lease_expired") activity.addWorking(count, timeMs - sinceMs);
     }
   }
+}
+
+/** Returns an operation whose metrics count only a failed attempt, because its task does not become `failed`. */
+function withoutFailedTask(operation: Operation): Operation {
+  return operation.event === "failed" ? { ...operation, event: "nacked" } : operation;
 }
 
 function addChange(changes: number[], timeMs: number, change: number): void {

@@ -194,7 +194,7 @@ export interface SettleResults {
    * complete and fail, the finish time.
    */
   readonly times: Float64Array;
-  /** For nack, postpone and abandon, one of `settleEndings`. */
+  /** For nack, postpone and abandon, one of `settleEndings`. For a heartbeat, whether a cancel is pending. */
   readonly endings: Uint8Array;
   error(i: number): QueueError | undefined;
 }

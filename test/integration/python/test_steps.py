@@ -638,6 +638,47 @@ class StepTest(StepCase):
         expected = [["failed", "permanent", True]] + [["canceled", None, True]] * 2
         self.assertEqual(self.enqueue().result(DEADLINE), expected)
 
+    @mock.patch.object(_lease, "_HEARTBEAT_SECONDS_MAX", 0.05)
+    @mock.patch.object(_lease, "_CANCEL_GRACE_SECONDS", 0.05)
+    def test_a_refund_waits_for_a_running_child_without_steps(self):
+        trail, release = [], threading.Event()
+        self.addCleanup(release.set)
+
+        def child(kind, context):
+            trail.append("start")
+            if kind == "ships":
+                until(lambda: self.client.tasks.get(context.task.id).raw.get("ending"))
+            elif kind == "stops":
+                until(lambda: context.abort_reason)
+            else:
+                release.wait(DEADLINE)
+                return
+            trail.append(kind)
+
+        def handler(payload, context):
+            if isinstance(payload, str):
+                return child(payload, context)
+            try:
+                return context.step.invoke(self.queue, payload[0])
+            except QuorumQError:
+                context.step.cleanup.run("refund", lambda: trail.append("refund"))
+                raise
+
+        self.work(handler)
+        for kind, seconds_max, expected in [
+            ("ships", DEADLINE, ["ships", "completed"]),
+            ("stops", DEADLINE, ["stops", "refund", "canceled"]),
+            ("hangs", 0.1, ["refund", "canceled"]),
+        ]:
+            with mock.patch.object(_lease, "_CANCEL_SECONDS_MAX", seconds_max):
+                trail.clear()
+                handle = self.enqueue([kind])
+                until(lambda: trail)
+                handle.cancel()
+                with suppress(TaskFailedError):
+                    handle.result(DEADLINE)
+                self.assertEqual([*trail[1:], self.client.tasks.get(handle.id).state], expected)
+
     def test_a_cancel_is_sticky_and_runs_the_cleanup_and_then_the_hook(self):
         trail = []
 

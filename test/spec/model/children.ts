@@ -61,9 +61,17 @@ export function createChild(model: Model, parent: Task, step: TaskStep, given: T
   return undefined;
 }
 
+/** The child whose parent is canceling it. That precedes the end of a step which is dropped. */
+let beingCanceled: Task | null = null;
+
+export const hasParent = (model: Model, task: Task) =>
+  task === beingCanceled || parentOf(model, task) !== undefined;
+
 function cancelForParent(model: Model, child: Task): void {
   const wasEnding = isEnding(child);
+  beingCanceled = child;
   cancel(model, child);
+  beingCanceled = null;
   if (!wasEnding && isEnding(child) && child.ending) child.ending.isRevivable = true;
 }
 

@@ -1,5 +1,5 @@
 /** step-protocol.md, "Failures" and "Cleanup": how a task with steps ends. */
-import { abandon, abandonInCleanup, cancelChild, later, reopen } from "./children.ts";
+import { abandon, abandonInCleanup, cancelChild, hasParent, later, reopen } from "./children.ts";
 import type { Expected, Model } from "./model.ts";
 import type { Cause, Ending, Task } from "./task.ts";
 import { finishStep, hasFailed, isPending, refuses, stepsOf, type TaskStep } from "./task-steps.ts";
@@ -15,18 +15,24 @@ function needsCleanup(task: Task, state: Ending["state"]): boolean {
   return state === "failed" && isUnwound ? hasFailureHook : isOpened;
 }
 
+/** steps.md, "Child tasks": a canceled child without steps finishes its attempt, and counts if that succeeds. */
+export const hasPendingCancel = (task: Task) =>
+  task.state === "leased" && task.ending?.state === "canceled" && !stepsOf(task).isOpened;
+
 /** Returns whether a task that is about to end stays unfinished for its cleanup. */
 export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending["state"]): boolean {
   const { ending, failureReason, crashes } = task;
   if (ending && state === "canceled") return true;
+  if (hasPendingCancel(task)) return false;
   const own = stepsOf(task);
   const isRepeating = own.isInterrupted && !ending?.isConfirmed;
-  if (ending ? ending.canFail && !isRepeating : !needsCleanup(task, state)) return false;
+  const keepsLease = task.state === "leased" && cause === "cancel";
+  const isDue = needsCleanup(task, state) || (keepsLease && hasParent(model, task));
+  if (ending ? ending.canFail && !isRepeating : !isDue) return false;
   if (state === "failed") own.settle();
   if (ending) ending.canFail = true;
   else task.ending = { state, failureReason: failureReason ?? undefined };
   if (!ending) own.beforeCleanup = [...own.steps];
-  const keepsLease = task.state === "leased" && cause === "cancel";
   task.attempts = keepsLease ? 1 : 0;
   task.hasStarted = true;
   if (!keepsLease) {

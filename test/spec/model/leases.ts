@@ -1,5 +1,6 @@
 /** tasks.md: what a worker can do with its lease, and retries after a nack or a lease expiry. */
 import { cancel } from "./admin.ts";
+import { hasPendingCancel } from "./cleanup.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { fatalCrashes } from "./poison-tasks.ts";
 import {
@@ -136,7 +137,7 @@ export const leases: Feature = (model) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
         const isLast = task.attempts >= task.maxAttempts;
         endAttempt(model, task, "nack", delaySeconds);
-        return isLast ? { state: "failed" } : requeued(task);
+        return isLast && task.state !== "canceled" ? { state: "failed" } : requeued(task);
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;
@@ -148,7 +149,7 @@ export const leases: Feature = (model) => {
         model,
         (task, { extendSeconds }) => {
           task.due = model.now + (toMs(extendSeconds) || (task.leases.at(-1) as Lease).ms);
-          return {};
+          return { canceled: hasPendingCancel(task) || undefined };
         },
         false,
       ),

@@ -84,6 +84,8 @@ interface Rules {
   moved?(task: Task, from: State, cause: Cause): void;
   /** Returns whether a task that is about to be canceled or to fail stays unfinished for now. */
   defersEnd?(task: Task, cause: Cause, state: Ending["state"]): boolean;
+  /** Returns whether a task is canceled by any end of its attempt but a success. */
+  hasPendingCancel?(task: Task): boolean;
   /** Returns whether a retry leaves a task out, before it judges the others. */
   excludes?(task: Task): boolean;
   /** Returns whether another task needs the result, so that only a forced retry discards it. */
@@ -318,6 +320,11 @@ export class Model {
 
   move(task: Task, cause: Cause, to: State, due: number | null = null): void {
     const from = task.state;
+    const hasFailed = to !== "completed" && to !== "deleted" && to !== "canceled";
+    if (hasFailed && this.rules.some((rules) => rules.hasPendingCancel?.(task))) {
+      this.move(task, cause, "canceled");
+      return;
+    }
     task.state = to;
     if (to !== "failed") task.failureReason = null;
     if (from === "leased" || cause === "retry") task.isResumed = cause === "suspend";

@@ -270,7 +270,7 @@ function suspend({ model, task, item, response }: ItemCall): Expected {
   const asRetry = isRetrying(own.named(item.name)) ? "retryStep" : "handBack";
   task.attempts--;
   model.enqueue(task, awaited.some(isRetrying) ? asRetry : "suspend", continuesAt);
-  if (task.state !== "ready") own.suspension = suspension;
+  if (task.state !== "ready" && task.state !== "canceled") own.suspension = suspension;
   return {};
 }
 

@@ -12,7 +12,7 @@ import {
   reportToParent,
   retryChildren,
 } from "./children.ts";
-import { cancelChildren, defersEnd, reopenFailures } from "./cleanup.ts";
+import { cancelChildren, defersEnd, hasPendingCancel, reopenFailures } from "./cleanup.ts";
 import type { Call, Expected, Feature, Model } from "./model.ts";
 import { executeItem, type Item, type ItemResult } from "./step-items.ts";
 import {
@@ -290,6 +290,8 @@ export const steps: Feature = (model) => ({
   },
 
   defersEnd: (task, cause, state) => defersEnd(model, task, cause, state),
+
+  hasPendingCancel,
 
   canceledAgain(task) {
     if (task.origin === "child" && task.ending && isEnding(task)) task.ending.isRevivable = false;

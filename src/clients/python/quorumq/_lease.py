@@ -29,6 +29,9 @@ logger = logging.getLogger("quorumq.worker")
 ABORT_SECONDS = 2
 # Only a heartbeat reveals a cancellation, after which the server keeps the permits for 10 s.
 _HEARTBEAT_SECONDS_MAX = 5
+# When the handler of a canceled child is aborted, and when it is given up. Its parent waits for it.
+_CANCEL_GRACE_SECONDS = 10
+_CANCEL_SECONDS_MAX = 30
 _REPORT_SECONDS = 1
 _OUTPUT_SECONDS = 0.1
 _REQUEST_SECONDS_MIN = 5
@@ -80,6 +83,9 @@ class Lease:
         self._seconds = (until - task.updated_at).total_seconds()
         self.started_at = self._renewed_at = time.monotonic()
         self._is_lost = False
+        # Whether it is a canceled child without steps. Once those are opened, they handle a cancel.
+        self._is_canceled = False
+        self._is_opened = False
         self.loop = asyncio.get_running_loop()
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
@@ -123,6 +129,7 @@ class Lease:
 
     async def send(self, operation: str, fields: Json) -> Json:
         async def send() -> Json:
+            self._is_opened |= operation == "open"
             try:
                 await self._store_output_before(operation, fields)
                 return await self._send_item(operation, fields)
@@ -297,7 +304,8 @@ class Lease:
     async def _heartbeat(self, report: Json) -> None:
         sent_at = time.monotonic()
         try:
-            await self._send("heartbeat", report, self._renewed_at + self._seconds - sent_at)
+            seconds = self._renewed_at + self._seconds - sent_at
+            response = await self._send("heartbeat", report, seconds)
         except QuorumQError as error:
             if error.code in ("lease_lost", "not_found"):
                 await self._lost()
@@ -307,6 +315,19 @@ class Lease:
                 logger.warning("could not renew %s: %s", self._name, error, extra=self._extra)
         else:
             self._renewed_at = sent_at
+            if response.get("canceled") and not self._is_canceled:
+                self._is_canceled = True
+                self.loop.call_later(_CANCEL_GRACE_SECONDS, self._abort_child)
+
+    def _abort_child(self) -> None:
+        def give_up() -> None:
+            if not (self._is_opened or self._over.is_set()):
+                self._execution.abort("canceled")
+                self._over.set()
+
+        if not (self._is_opened or self._over.is_set()):
+            self._execution.state.signal.abort("canceled")
+            self.loop.call_later(_CANCEL_SECONDS_MAX - _CANCEL_GRACE_SECONDS, give_up)
 
     async def _reason_of_loss(self) -> AbortReason:
         try:
@@ -342,6 +363,9 @@ class Lease:
             # The cause shows where the handler was.
             error.__cause__ = done.result().error if done.done() else None
             return failure(error)
+        is_cut_short = self._is_canceled and not self._is_opened
+        if is_cut_short and self._execution.state.signal.was_noticed:
+            return ABANDON
         if reason is not None or (self.is_stopping and is_shutdown(done.result().error)):
             return ABANDON
         return done.result()

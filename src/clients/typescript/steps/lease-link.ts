@@ -52,6 +52,8 @@ export class LeaseLink implements StepLink, ItemQueue {
   readonly effects: StepLink["effects"];
   items: PendingItem[] = [];
   isScheduled = false;
+  /** Whether the steps were opened, so that their execution handles a cancel. */
+  isOpened = false;
   /** Null if the handler runs in a sandbox. */
   local: StepExecution | null = null;
   private listener: StepListener | null = null;
@@ -148,6 +150,7 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   private sendAsIs(op: StepOp, fields: string): Promise<StepResponse> {
     if (this.endReason !== null) return Promise.reject(this.endReason);
+    this.isOpened ||= op === "open";
     return this.enqueue(this, op, this.itemJson(op, fields));
   }
 

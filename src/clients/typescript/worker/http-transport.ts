@@ -232,7 +232,7 @@ export class HttpTransport implements WorkerTransport {
         if (isCanceled) return () => this.events.canceled(claim.id, claim.leaseToken);
       }
       const timeMs = Math.round(Number(jsonField(response, "delaySeconds") ?? 0) * 1000);
-      const state = jsonField(response, "state");
+      const state = jsonField(response, "canceled") ? "canceled" : jsonField(response, "state");
       const finishedAs = state === "failed" || state === "canceled" ? state : null;
       const acks = acksOf(`${action}_ack`, [claim], [failure]);
       return () => this.events.ack({ ...acks, timeMs, finishedAs });

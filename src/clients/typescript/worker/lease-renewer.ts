@@ -28,6 +28,8 @@ export interface LeaseRenewerDeps {
   readonly live: ReadonlyMap<string, LeasedTask>;
   /** Called when the worker has lost a task. */
   lose(held: LeasedTask, reason: QuorumQError): void;
+  /** Called for each renewal of a child without steps that was canceled. */
+  cancelAttempt(held: LeasedTask): void;
 }
 
 export class LeaseRenewer {
@@ -112,6 +114,7 @@ export class LeaseRenewer {
     if (failure === undefined) this.leaderlessSinceMs = -1;
     if (!held?.matchesToken(acks.leaseTokens[0])) return;
     held.heartbeatAcked(failure === undefined);
+    if (acks.finishedAs === "canceled") this.deps.cancelAttempt(held);
     if (failure === undefined) return;
     const error = errorOfAck(failure);
     if (error.code === "lease_lost" || error.code === "not_found") {

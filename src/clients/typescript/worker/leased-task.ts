@@ -10,6 +10,7 @@
 
 import type { ReceivedTask } from "../../../common/api/protobuf/task-coder.ts";
 import { constants } from "../../../common/base/constants/index.ts";
+import type { TimerHandle } from "../../../common/base/effects.ts";
 import { type Duration, durationRule, parseDuration } from "../../../common/base/task/duration.ts";
 import { taskFields } from "../../../common/base/task/fields.ts";
 import { LineCollector, type ProgressReport } from "../../../common/base/task/progress.ts";
@@ -106,6 +107,8 @@ export class LeasedTask implements ProgressReporter {
   untrack: (() => void) | undefined = undefined;
   /** Whether the server has ended the lease, and may be waiting for the handler to end. */
   isRevoked = false;
+  /** Null unless it was canceled as a child without steps. It then aborts the handler, or gives that up. */
+  cancelTimer: TimerHandle | null = null;
   /** Whether the settlement was sent on the current stream. */
   isSent = false;
   /** The first settlement that may have taken effect without an ack, or null. */
@@ -397,6 +400,16 @@ export class LeasedTask implements ProgressReporter {
   abortHandler(reason: QuorumQError): void {
     this.origin.endingReason ??= reason;
     this.origin.controller?.abort(reason);
+  }
+
+  /** Whether a handler without steps may have ended early, because a cancel has aborted its signal. */
+  get isCutShort(): boolean {
+    return (
+      this.cancelTimer !== null &&
+      this.endingReason !== null &&
+      this.usesSignal &&
+      !this.steps?.isOpened
+    );
   }
 
   get usesSignal(): boolean {

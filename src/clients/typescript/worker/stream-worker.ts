@@ -27,7 +27,7 @@ import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import { StepBatcher } from "../steps/batcher.ts";
 import { conclude, type HandlerOutcome } from "../steps/conclusion.ts";
 import type { Departure } from "../steps/link.ts";
-import type { ClientEffects } from "../system.ts";
+import { type ClientEffects, realTimers } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
 import { decodeTask, encodeSettlement, executeWithHooks } from "./extensions.ts";
 import { HandlerScopes } from "./handler-scopes.ts";
@@ -186,7 +186,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     this.settler = new Settler(effects, this.stream, events, this.spans);
     const { stream, settler, live } = this;
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
-    this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
+    const cancelAttempt = (held: LeasedTask) => this.cancelAttempt(held);
+    this.leases = new LeaseRenewer({ effects, stream, settler, live, lose, cancelAttempt });
     const leave: StepHost["leave"] = (...args) => this.leave(...args);
     const strand: StepHost["strand"] = (...args) => this.parked.strand(...args);
     const batcher = new StepBatcher(connection.http);
@@ -814,8 +815,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   }
 
   /** Frees the slot of a handler that has finished or was given up on, and settles. Idempotent. */
-  private releaseSlot(held: LeasedTask, outcome: unknown, settlement: TaskSettlement): void {
+  private releaseSlot(held: LeasedTask, outcome: unknown, given: TaskSettlement): void {
     if (!held.hasSlot) return;
+    held.cancelTimer?.cancel();
+    const settlement: TaskSettlement = held.isCutShort ? { kind: "abandon" } : given;
     this.freeSlot(held, outcome, settlement);
     // A task that was lost, canceled or returned in the meantime must not be settled.
     if (held.state !== "running") this.confirmRevocation(held);
@@ -921,7 +924,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
         return;
       }
       default:
-        this.emit("abandoned", { task: held.workerTask });
+        this.emit(held.cancelTimer === null ? "abandoned" : "canceled", { task: held.workerTask });
     }
   }
 
@@ -1008,18 +1011,38 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     else this.settler.acked(acks);
   }
 
-  /** A task that keeps its lease and has not opened its steps yet learns of the cancel when it does. */
   private canceled(taskId: string, leaseToken: number, keepsLease = false): void {
     // The others are claimed again. The rejected release of this one confirms the cancellation.
-    if (!keepsLease && this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
+    if (this.buffer.has({ id: taskId, leaseToken })) this.buffer.release();
     const held = this.live.get(taskId);
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
     if (keepsLease) {
       held.steps?.refresh();
+      // The response tells whether the task has steps, which the handler may not have reached yet.
+      if (!held.steps?.isOpened) this.leases.extend(held, undefined);
       return;
     }
     held.isRevoked = true;
     this.lose(held, new QuorumQError("canceled", "the task was canceled"));
+  }
+
+  /** Gives the handler of a canceled child the time that a running step gets. Its parent waits for it. */
+  private cancelAttempt(held: LeasedTask): void {
+    if (held.state === "waiting") this.releaseUnstarted((one) => one === held);
+    if (!held.hasSlot || held.cancelTimer !== null) return;
+    const { clientStepCancelGraceMs: graceMs, clientStepExclusiveMs } = constants;
+    const reason = new QuorumQError("canceled", "the task was canceled");
+    const after = (ms: number, act: () => void) => {
+      held.cancelTimer = realTimers.after(ms, () => held.steps?.isOpened || act());
+      held.cancelTimer.unref?.();
+    };
+    after(graceMs, () => {
+      after(clientStepExclusiveMs - graceMs, () => {
+        held.steps?.abort(reason);
+        this.releaseSlot(held, reason, { kind: "abandon" });
+      });
+      held.abortHandler(reason);
+    });
   }
 
   /** Drops a task whose lease was lost or canceled. */

@@ -38,7 +38,7 @@ export interface SettleColumns {
   readonly codes: Uint8Array;
   /** For a nack, the delay in ms until the task is ready; for a heartbeat, the new lease expiry. */
   readonly times: Float64Array;
-  /** For a nack, postpone or abandon, one of `settleEndings`. */
+  /** For a nack, postpone or abandon, one of `settleEndings`. For a heartbeat, whether a cancel is pending. */
   readonly endings: Uint8Array;
   error(i: number): QueueError | undefined;
 }
@@ -210,10 +210,10 @@ export class SettleAckWriter extends AckWriter<SettleFrame, SettleColumns> {
     if (frame.kind === "result" || frame.kind === "result_batch") return;
     putNumberField(writer, 23, frame.leaseTokens[item] as number);
     const time = columns.times[at] as number;
-    if (frame.kind === "heartbeat") putNumberField(writer, 22, time);
-    if (frame.kind !== "nack") return;
-    putNumberField(writer, 4, Math.ceil(time / 1000));
-    putNumberField(writer, 5, Number(columns.endings[at] === settleEndings.failed));
+    if (frame.kind === "nack") {
+      putNumberField(writer, 4, Math.ceil(time / 1000));
+      putNumberField(writer, 5, Number(columns.endings[at] === settleEndings.failed));
+    } else if (frame.kind !== "heartbeat") return;
     putNumberField(writer, 22, time);
     putNumberField(writer, 24, Number(columns.endings[at] === settleEndings.canceled));
   }

@@ -69,7 +69,10 @@ export interface SettleAcks {
    * expiry as Unix time in ms. Otherwise 0.
    */
   readonly timeMs: number;
-  /** For `nack_ack`, the state in which the task has finished; null if it will run again. */
+  /**
+   * For `nack_ack`, the state in which the task has finished; null if it will run again. For `heartbeat_ack`,
+   * `canceled` if the task gets that state unless its attempt succeeds.
+   */
   readonly finishedAs: "failed" | "canceled" | null;
 }
 
@@ -102,8 +105,7 @@ export function decodeSettleAcks(buffer: Buffer, arm: Arm): SettleAcks {
     if (kind === "nack_ack" && tag === delaySecondsTag) seconds = reader.int32();
     else if (kind === "nack_ack" && tag === dlqTag)
       finishedAs = reader.bool() ? "failed" : finishedAs;
-    else if (kind === "nack_ack" && tag === canceledTag)
-      finishedAs = reader.bool() ? "canceled" : finishedAs;
+    else if (tag === canceledTag) finishedAs = reader.bool() ? "canceled" : finishedAs;
     else if (tag === timeMsTag) timeMs = reader.varint();
     else if (tag === leaseTokenTag) tokens[i] = reader.varint();
     else reader.skip(tag);

@@ -158,7 +158,15 @@ export const taskListSchema = namedObject(
 
 export const heartbeatSchema = namedObject(
   "Heartbeat",
-  { ok: apiField.boolean("Always true"), leaseUntil: apiField.time("When the lease now expires") },
+  {
+    ok: apiField.boolean("Always true"),
+    leaseUntil: apiField.time("When the lease now expires"),
+    canceled: Optional(
+      apiField.boolean(
+        "True if the task is a child without steps that was canceled. It still completes if this attempt succeeds, and its parent waits for that",
+      ),
+    ),
+  },
   { ok: true, leaseUntil: exampleTime },
 );
 
@@ -167,7 +175,7 @@ export const abandonedSchema = namedObject(
   {
     state: apiField.oneOf(
       ["ready", "delayed", "canceled"],
-      "delayed: the task was abandoned repeatedly; canceled: it was superseded",
+      "delayed: the task was abandoned repeatedly; canceled: it was canceled meanwhile, or superseded",
     ),
   },
   { state: "ready" },

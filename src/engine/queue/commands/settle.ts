@@ -308,6 +308,8 @@ class GroupSettler {
       if (!block.isLeaseRenewed(offset)) this.markRenewed(offset);
       state.activities.of(block.queue, now).leases.renewed(block.get(col.UPDATED, offset));
       result.times[item] = state.wall.of(until);
+      if (state.attachmentsOf(block, offset)?.pendingCancelOf(block, offset) != null)
+        result.endings[item] = settleEndings.canceled;
       return;
     }
     if (op === settleOps.release) {
@@ -376,7 +378,8 @@ class GroupSettler {
     }
     if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
       this.fail(operations.nack, offset);
-      result.endings[item] = settleEndings.failed;
+      const isCanceled = block.get(col.STATE, offset) === taskState.canceled;
+      result.endings[item] = isCanceled ? settleEndings.canceled : settleEndings.failed;
       return;
     }
     const delayMs =
@@ -391,7 +394,7 @@ class GroupSettler {
     this.reportRequeue(item, offset, delayMs);
   }
 
-  /** A superseded task is not delayed: it is canceled, or ready for its cleanup. */
+  /** A superseded or canceled task is not delayed: it is canceled, or ready for its cleanup. */
   private reportRequeue(item: number, offset: number, delayMs: number): void {
     const now = this.block.get(col.STATE, offset);
     this.result.times[item] = now === taskState.delayed ? delayMs : 0;

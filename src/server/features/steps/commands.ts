@@ -208,7 +208,11 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
 
 /** Returns whether a load would return nothing. A child has a directory before it has steps. */
 function isBlank({ flags, header }: TaskSteps): boolean {
-  return (flags & stepFlags.isOpened) === 0 && header.stepCount === 0 && header.generation === 0;
+  return (
+    (flags & (stepFlags.isOpened | endingFlags)) === 0 &&
+    header.stepCount === 0 &&
+    header.generation === 0
+  );
 }
 
 function applyChanges(

@@ -73,13 +73,20 @@ export function createStepHooks(state: State): Attachments {
     awaitsBatch: (block, offset) =>
       (stepFlagsOf(block, offset) & stepFlags.hasChildren) !== 0 &&
       directoryOf(state, { block, offset }).some(waitingOf(entryKind.batch)),
-    cleanupOf(block, offset, to) {
+    cleanupOf(block, offset, to, endsAttempt = false) {
       const flags = stepFlagsOf(block, offset);
       if (flags & endingFlags)
         return to === taskState.failed && !canFailCleanup(flags) ? "due" : "running";
       const hasSeenEnd = to === taskState.failed && flags & stepFlags.isUnwound;
       const needsCleanup = flags & (hasSeenEnd ? stepFlags.hasFailureHook : stepFlags.isOpened);
-      return needsCleanup ? "due" : "none";
+      // Otherwise a parent could compensate for a child whose handler goes on to do its work.
+      const isRunning = block.get(col.STATE, offset) === taskState.leased && !endsAttempt;
+      return needsCleanup || (isRunning && flags & stepFlags.isWatched) ? "due" : "none";
+    },
+    pendingCancelOf(block, offset) {
+      const flags = stepFlagsOf(block, offset);
+      const isPending = (flags & (endingFlags | stepFlags.isOpened)) === stepFlags.endsCanceled;
+      return isPending ? Math.floor(flags / reasonUnit) : null;
     },
     beginCleanup(block, offset, to, reason) {
       const own = stepFlagsOf(block, offset);

@@ -190,7 +190,8 @@ function heartbeatJson(results: SettleResults, body: HeartbeatBody, call: HttpCa
     { tenant, id: pathTaskId(call), ...holder },
     originOfRequest(call.request),
   );
-  return `{"ok":true,"leaseUntil":"${formatTime(results.times[0] ?? 0)}"}`;
+  const canceled = results.endings[0] === settleEndings.canceled ? ',"canceled":true' : "";
+  return `{"ok":true,"leaseUntil":"${formatTime(results.times[0] ?? 0)}"${canceled}}`;
 }
 
 function addAbandon(batch: SettleBatch, id: Uint8Array, body: Type.Static<typeof abandonBody>) {

@@ -54,11 +54,39 @@ describe("a child", () => {
       const node = await StepNode.start();
       const lease = await node.lease();
       const child = await node.invoke(lease);
-      const grandchild = await node.invoke(await node.claim("kids"));
+      const running = await node.claim("kids");
+      const grandchild = await node.invoke(running);
+      await node.suspend(running, "kid");
       await node.change(action, lease.id);
       await node.must("POST /tasks/:id/cancel", child);
       for (const id of [child, grandchild])
         assertHas(await node.task(id), { error: "PARENT_CANCELED" });
+      await node.check();
+    });
+  }
+
+  for (const [route, fields, state] of [
+    ["result", { state: "completed" }, "completed"],
+    ["result", { state: "failed", error: "no" }, "canceled"],
+    ["nack", {}, "canceled"],
+    ["abandon", {}, "canceled"],
+    [null, {}, "canceled"],
+  ] as const) {
+    test(`that runs without steps is ${state} after a cancel and ${route ?? "an expiry"}, and only then reports`, async () => {
+      const node = await StepNode.start(4);
+      const lease = await node.open();
+      const child = await node.invoke(lease);
+      await node.suspend(lease, "kid");
+      const holder = { leaseToken: (await node.claim("kids"))["leaseToken"] };
+      await node.change("cancel", lease.id);
+      await node.wait(1000);
+      assertHas(await node.must("POST /tasks/:id/heartbeat", child, holder), { canceled: true });
+      assert.equal(await node.states(lease.id), "kid:waiting");
+      if (route) await node.must(`POST /tasks/:id/${route}`, child, { ...holder, ...fields });
+      await node.wait(31_000);
+      const error = state === "canceled" ? "PARENT_CANCELED" : undefined;
+      assertHas(await node.task(child), { state, error, ending: undefined });
+      assert.equal(await node.states(lease.id), `kid:${state}`);
       await node.check();
     });
   }

@@ -153,7 +153,7 @@ describe("a retry in another shard than an ancestor", () => {
   test("is refused below a canceled task, on which the root can act at any time", async () => {
     const tree = await TreeNode.start(4);
     const [, middle, leaf] = await tree.generations();
-    await tree.node.change("cancel", middle.id);
+    await tree.node.change("cancel", middle.id, { force: true });
     await tree.retry(leaf);
     assert.equal(await tree.states(leaf), "canceled");
   });
@@ -195,7 +195,7 @@ describe("a retry in another shard than an ancestor", () => {
   test("below a canceled task runs if it crosses the retry of that task", async () => {
     const tree = await TreeNode.start(4);
     const [, middle, leaf] = await tree.generations();
-    await tree.node.change("cancel", middle.id);
+    await tree.node.change("cancel", middle.id, { force: true });
     tree.cutOff = { to: leaf };
     await tree.retry(leaf);
     await tree.settle();
@@ -210,7 +210,7 @@ describe("a retry in another shard than an ancestor", () => {
     const task = { queue: "leaves", payload: 1 };
     const { childId } = (await node.op(middle, "invoke", "kid", { task, cleanup: true })).step;
     await node.finish(await node.claim("leaves"), failure);
-    await node.change("cancel", middle.id);
+    await node.change("cancel", middle.id, { force: true });
     await tree.retry(childId);
     assert.equal(await tree.states(childId), "ready");
   });

@@ -95,7 +95,10 @@ test("a cancel of a large tree is bounded per command, and continues after a res
   const { driver, lease } = await start();
   await change(driver, lease, ["a", "b", "c", "d"].map(invoke));
   const names = Array.from({ length: 350 }, (_, i) => `${i}`);
-  for (const child of await driver.claim("kids", 4)) await change(driver, child, names.map(invoke));
+  for (const child of await driver.claim("kids", 4)) {
+    await change(driver, child, names.map(invoke));
+    await driver.settle(child, "abandon");
+  }
   await driver.run({ kind: "cancel", tenant, key: lease.key, offset: 0 });
   const left = driver.engine.counts(tenant, "kids")["ready"] ?? 0;
   assert.ok(left > 0 && left < 1_400, `${left} are left`);
