@@ -340,7 +340,7 @@ export class QueueSession {
     const ownMs = http.deadlineOf({}) - http.clock.monotonicMs();
     const options = { timeoutMs: Math.min(ownMs, constants.sessionMs / 2) };
     const send = async () => {
-      if (this.declaration) await this.declare();
+      if (this.declaration) await this.declareQueue();
       return http.exchange(request, options);
     };
     const sentMs = http.clock.wallMs();
@@ -358,7 +358,7 @@ export class QueueSession {
     return { response, isInDoubt };
   }
 
-  private declare(): Promise<unknown> {
+  private declareQueue(): Promise<unknown> {
     this.declared ??= this.http
       .call("declareQueue", [this.queue], { fields: this.declaration ?? {} })
       .catch((error: unknown) => {
