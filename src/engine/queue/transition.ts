@@ -35,7 +35,7 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { taskOverheadBytes } from "./state/stored-bytes.ts";
-import { dropHistory } from "./state/task-history.ts";
+import { dropHistory, recordAttempt } from "./state/task-history.ts";
 import {
   failedChanged,
   indexFailure,
@@ -292,12 +292,15 @@ export class Transition {
       assert(false, "a valid move", from, to);
     }
     const attachments = block.hasOptionalColumns ? state.attachmentsOf(block, offset) : null;
-    if (attachments !== null) {
+    if (attachments !== null && !operation.skipsCleanup) {
       const hasFailed = from === leased && to !== completed && !operation.revokesLease;
       const reason = hasFailed ? attachments.pendingCancelOf(block, offset) : null;
       if (reason !== null) {
         state.setResult(block, offset, reason);
-        this.execute(withoutFailedTask(operation), offset, from, canceled, 0);
+        if (operation === operations.handBack)
+          recordAttempt(state, block, offset, "canceled", new Uint8Array(0));
+        const effects = { to: 1 << canceled, skipsCleanup: true };
+        this.move({ ...withoutFailedTask(operation), ...effects }, offset, canceled);
         return;
       }
       if (this.defersEnd(attachments, operation, offset, to)) return;
@@ -329,7 +332,7 @@ export class Transition {
    * except that a canceled task keeps its lease, and its worker is notified.
    */
   private defersEnd(attachments: Attachments, operation: Operation, offset: number, to: number) {
-    if ((to !== canceled && to !== failed) || operation.skipsCleanup) return false;
+    if (to !== canceled && to !== failed) return false;
     const { block, state } = this;
     const cleanup = attachments.cleanupOf(block, offset, to, !operation.revokesLease);
     if (cleanup !== "due") return cleanup === "running" && to === canceled;

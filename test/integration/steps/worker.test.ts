@@ -10,6 +10,7 @@ import {
   defineTask,
   type TaskDefinition,
 } from "../../../src/clients/typescript/index.ts";
+import { shorten } from "../../unit/clients/typescript/steps/harness.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { until } from "../shard-processes.ts";
 
@@ -63,6 +64,40 @@ for (const transport of ["grpc", "http"] as const) {
       assert.deepEqual([logged.get(handle.id), lines.length], [10, 10]);
     }
     assert.deepEqual(faults, []);
+  });
+
+  test(`over ${transport}, a parent waits for the handler of a canceled child`, slow, async (t) => {
+    shorten(t, "clientStepCancelGraceMs");
+    const own = createClient(servers[0]?.url, { transport });
+    t.after(() => own.close());
+    const trail: string[] = [];
+    const child = defineTask({
+      name: `exports-${transport}`,
+      // Over gRPC, no regular heartbeat reveals the cancel in time.
+      options: { leaseSeconds: 3600 },
+      async handler(_: object, { abortSignal, heartbeat }) {
+        await heartbeat();
+        trail.push("start");
+        await once(abortSignal, "abort");
+        await heartbeat();
+        trail.push("end");
+      },
+    });
+    const parent = defineTask({
+      name: `reports-${transport}`,
+      async handler(_: object, { step }) {
+        const exported = step.invoke(child, {});
+        await step.run("started", () => until("the child has started", () => trail.length > 0));
+        await exported.cancel();
+        await exported.catch(() => step.cleanup.run("delete", () => void trail.push("delete")));
+      },
+    });
+    const worker = own.createWorker({ tasks: [parent, child], concurrency: 2 });
+    const canceled = once(worker as never, "canceled");
+    await worker.start();
+    await (await own.tasks.enqueue(parent, {})).result();
+    assert.deepEqual(trail, ["start", "end", "delete"]);
+    await canceled;
   });
 }
 

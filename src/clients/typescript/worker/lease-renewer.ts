@@ -113,8 +113,9 @@ export class LeaseRenewer {
     const failure = acks.failures[0];
     if (failure === undefined) this.leaderlessSinceMs = -1;
     if (!held?.matchesToken(acks.leaseTokens[0])) return;
-    held.heartbeatAcked(failure === undefined);
+    // First, because a renewal can start the task.
     if (acks.finishedAs === "canceled") this.deps.cancelAttempt(held);
+    held.heartbeatAcked(failure === undefined);
     if (failure === undefined) return;
     const error = errorOfAck(failure);
     if (error.code === "lease_lost" || error.code === "not_found") {

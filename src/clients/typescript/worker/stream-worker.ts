@@ -533,7 +533,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private adoptRedelivery(task: ReceivedTask, lease: NewLease): boolean {
     const known = this.live.get(task.id);
     if (known === undefined) return this.settler.onRedelivery(task, lease);
-    if (known.steps !== null) {
+    if (known.steps !== null || known.cancelTimer !== null) {
       this.lose(known, new QuorumQError("lease_lost", "the lease has expired"));
       return false;
     }
@@ -677,6 +677,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     }
     const held = first.current;
     held.timeLimit?.cancel();
+    held.cancelTimer?.cancel();
     if (first.outputWriter !== null)
       ({ hasThrown, value: outcome } = await first.outputWriter.finish({
         hasThrown,
@@ -1018,8 +1019,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
     if (keepsLease) {
       held.steps?.refresh();
+      if (held.state === "waiting") this.cancelAttempt(held);
       // The response tells whether the task has steps, which the handler may not have reached yet.
-      if (!held.steps?.isOpened) this.leases.extend(held, undefined);
+      else if (!held.steps?.isOpened) this.leases.extend(held, undefined);
       return;
     }
     held.isRevoked = true;
@@ -1028,7 +1030,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
 
   /** Gives the handler of a canceled child the time that a running step gets. Its parent waits for it. */
   private cancelAttempt(held: LeasedTask): void {
-    if (held.state === "waiting") this.releaseUnstarted((one) => one === held);
+    if (held.state === "waiting") {
+      this.releaseUnstarted((one) => one === held);
+      this.runWaiting();
+    }
     if (!held.hasSlot || held.cancelTimer !== null) return;
     const { clientStepCancelGraceMs: graceMs, clientStepExclusiveMs } = constants;
     const reason = new QuorumQError("canceled", "the task was canceled");

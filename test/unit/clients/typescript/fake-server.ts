@@ -145,8 +145,8 @@ export class FakeServer {
     for (const call of [...this.workers, ...this.producers]) call.write({ cluster: { nodes } });
   }
 
-  cancel(task: HeldTask): void {
-    const cancel = { task_id: task.id, lease_token: task.lease_token };
+  cancel(task: HeldTask, keepsLease = false): void {
+    const cancel = { task_id: task.id, lease_token: task.lease_token, keeps_lease: keepsLease };
     for (const call of this.workers) call.write({ cancel });
   }
 

@@ -26,6 +26,18 @@ test("a revoked lease is confirmed when its handler ends, or at once if none sta
   assert.deepEqual(results(), []);
 });
 
+test("a canceled task that keeps its lease is released if it has not started", async () => {
+  const manual = manualHandler();
+  const [, waiting] = [server.addTask("mail", "1"), server.addTask("mail", "2")];
+  const worker = await start(manual.handler, { concurrency: 1, prefetch: 1 });
+  await new Promise((resolve) => worker.once("started", resolve));
+  server.cancel(waiting, true);
+  await server.until(() => server.settlesOf("release").length > 0);
+  manual.open();
+  await server.until(() => results().length > 0);
+  assert.equal(results().length, 1);
+});
+
 test("a lease whose heartbeat was rejected is confirmed too", async () => {
   server.rejectSettles.set("heartbeat", "lease_lost");
   const task = server.addTask("mail", "1");

@@ -91,6 +91,19 @@ describe("a child", () => {
     });
   }
 
+  test("that is canceled while it runs frees its ordered key when its attempt ends", async () => {
+    const node = await StepNode.start();
+    await node.must("PUT /queues/:queue", "kids", { ordered: true });
+    const child = await node.invoke(await node.open(), "kid", { fairnessKey: "k" });
+    const holder = { leaseToken: (await node.claim("kids"))["leaseToken"] };
+    const { id: next } = await node.create({ queue: "kids", fairnessKey: "k" });
+    await node.change("cancel", child);
+    assertHas(await node.task(next), { state: "delayed" });
+    assertHas(await node.must("POST /tasks/:id/abandon", child, holder), { state: "canceled" });
+    assertHas(await node.task(next), { state: "ready" });
+    await node.check();
+  });
+
   test("outlives a parent that has failed, and does not report to a later task with its id", async () => {
     const node = await StepNode.start();
     const lease = await node.lease({ idempotencyKey: "k" });
