@@ -29,8 +29,8 @@ const bugs: readonly Planted[] = [
     id: "PG4",
     what: "no cleanup follows a cancel",
     file: "src/server/features/steps/hooks.ts",
-    find: 'return needsCleanup ||',
-    put: 'return (needsCleanup && to === taskState.failed) ||',
+    find: "return needsCleanup ||",
+    put: "return (needsCleanup && to === taskState.failed) ||",
   },
   {
     id: "PG5",

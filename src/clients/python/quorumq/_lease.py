@@ -320,13 +320,17 @@ class Lease:
                 self.loop.call_later(_CANCEL_GRACE_SECONDS, self._abort_child)
 
     def _abort_child(self) -> None:
+        state = self._execution.state
+
         def give_up() -> None:
             if not (self._is_opened or self._over.is_set()):
+                state.log("the canceled handler still runs, and may outlast its parent's cleanup")
                 self._execution.abort("canceled")
                 self._over.set()
 
         if not (self._is_opened or self._over.is_set()):
-            self._execution.state.signal.abort("canceled")
+            state.log("the handler is aborted, because its task was canceled")
+            state.signal.abort("canceled")
             self.loop.call_later(_CANCEL_SECONDS_MAX - _CANCEL_GRACE_SECONDS, give_up)
 
     async def _reason_of_loss(self) -> AbortReason:

@@ -819,7 +819,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private releaseSlot(held: LeasedTask, outcome: unknown, given: TaskSettlement): void {
     if (!held.hasSlot) return;
     held.cancelTimer?.cancel();
-    const settlement: TaskSettlement = held.isCutShort ? { kind: "abandon" } : given;
+    const hasResult = given.kind === "complete" && outcome !== undefined;
+    const settlement: TaskSettlement = held.isCutShort && !hasResult ? { kind: "abandon" } : given;
     this.freeSlot(held, outcome, settlement);
     // A task that was lost, canceled or returned in the meantime must not be settled.
     if (held.state !== "running") this.confirmRevocation(held);
@@ -1019,9 +1020,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     if (held === undefined || held.claim.leaseToken !== leaseToken) return;
     if (keepsLease) {
       held.steps?.refresh();
-      if (held.state === "waiting") this.cancelAttempt(held);
-      // The response tells whether the task has steps, which the handler may not have reached yet.
-      else if (!held.steps?.isOpened) this.leases.extend(held, undefined);
+      // A heartbeat tells whether the task has steps, which the handler may not have reached yet.
+      if (this.waiting.includes(held)) {
+        this.waiting = this.waiting.filter((other) => other !== held);
+        this.confirm(held, false);
+      } else if (!held.steps?.isOpened) this.leases.extend(held, undefined);
       return;
     }
     held.isRevoked = true;
@@ -1043,9 +1046,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     };
     after(graceMs, () => {
       after(clientStepExclusiveMs - graceMs, () => {
+        held.warn("the canceled handler still runs, and may outlast its parent's cleanup");
         held.steps?.abort(reason);
         this.releaseSlot(held, reason, { kind: "abandon" });
       });
+      held.log("the handler is aborted, because its task was canceled");
       held.abortHandler(reason);
     });
   }

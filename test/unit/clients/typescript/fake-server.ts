@@ -81,6 +81,7 @@ export class FakeServer {
   isDeaf = false;
   /** Error codes for settles, by arm name. */
   readonly rejectSettles = new Map<string, string>();
+  private readonly canceledChildren = new Set<string>();
   /** Additional fields of every nack's ack. */
   nackAck: object = {};
   private readonly keys = new Map<string, string>();
@@ -145,8 +146,9 @@ export class FakeServer {
     for (const call of [...this.workers, ...this.producers]) call.write({ cluster: { nodes } });
   }
 
-  cancel(task: HeldTask, keepsLease = false): void {
-    const cancel = { task_id: task.id, lease_token: task.lease_token, keeps_lease: keepsLease };
+  cancel(task: HeldTask, isChild = false): void {
+    if (isChild) this.canceledChildren.add(task.id);
+    const cancel = { task_id: task.id, lease_token: task.lease_token, keeps_lease: isChild };
     for (const call of this.workers) call.write({ cancel });
   }
 
@@ -281,7 +283,8 @@ export class FakeServer {
       call.write({ result_ack_batch: { acks } });
     } else {
       const arm = kind === "release" ? "abandon_ack" : `${kind}_ack`;
-      call.write({ [arm]: this.settleAck(kind, event[kind]) });
+      const canceled = kind === "heartbeat" && this.canceledChildren.has(event[kind].task_id);
+      call.write({ [arm]: { canceled, ...this.settleAck(kind, event[kind]) } });
     }
   }
 

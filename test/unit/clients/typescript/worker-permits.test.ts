@@ -26,7 +26,7 @@ test("a revoked lease is confirmed when its handler ends, or at once if none sta
   assert.deepEqual(results(), []);
 });
 
-test("a canceled task that keeps its lease is released if it has not started", async () => {
+test("a canceled child is released if it has not started", async () => {
   const manual = manualHandler();
   const [, waiting] = [server.addTask("mail", "1"), server.addTask("mail", "2")];
   const worker = await start(manual.handler, { concurrency: 1, prefetch: 1 });

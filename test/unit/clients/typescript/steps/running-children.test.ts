@@ -69,6 +69,15 @@ test("a canceled child is aborted after its grace period, and the refund follows
   assert.deepEqual(trail, ["start", "canceled", "refund", "canceled", "canceled"]);
 });
 
+test("a canceled child that returns a result after its abort counts", async (t) => {
+  shorten(t, "clientStepCancelGraceMs");
+  const trail = await cancelOrder(t, async ({ heartbeat, abortSignal }) => {
+    await Promise.all([heartbeat(), once(abortSignal, "abort")]);
+    return "shipped";
+  });
+  assert.deepEqual(trail, ["start", "completed", "completed"]);
+});
+
 test("a canceled child that hangs is given up", async (t) => {
   shorten(t, "clientStepCancelGraceMs");
   shorten(t, "clientStepExclusiveMs");
