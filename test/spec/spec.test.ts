@@ -38,6 +38,7 @@ const regressions = [
   [736799852, "a child has not acted on a wait that has timed out after its end"],
   [556620921, "a child has not acted on a wait that has timed out after its last request"],
   [556630495, "a child that is purged together with its parent's workflow is not canceled"],
+  [528468928, "a scheduled run that waits may find a task completed after a restart"],
   [556640786, "a wait that a retry reopens may precede a later timeout that no handler has seen"],
   [571240426, "a cost's debt outlasts a rate that could have paid the cost at once"],
   [571260813, "a waiting claim yields for longer to a queue that has started a task meanwhile"],

@@ -57,7 +57,7 @@ export class Schedule {
   /** The last ten tasks and older unfinished ones. Those in `done` do not count if retried. */
   private tasks: Task[] = [];
   private readonly done = new Set<Task>();
-  /** Those that a waiting manual run may have found completed, and whether it still waited for others. */
+  /** Those that a waiting run may have found completed, and whether it still waited for others. */
   private readonly mayBeDone = new Map<Task, boolean>();
   /** Since when nothing keeps the next waiting run from starting. */
   private freeSince: number | null = null;
@@ -109,6 +109,18 @@ export class Schedule {
   /** Overlap is checked when a run falls due or is requested, and again when it starts. */
   private findCompleted(): void {
     for (const task of this.tasks) if (task.state === "completed") this.done.add(task);
+  }
+
+  /** A waiting run checks again at times of the product's choice, such as after a restart. */
+  private mayFindCompleted({ at, isBackfill }: ManualRun): void {
+    const hasOthers = this.unfinished().length > 0;
+    for (const task of this.tasks)
+      if (task.state === "completed")
+        this.mayBeDone.set(task, hasOthers || this.mayBeDone.get(task) === true);
+    // Without others it would have started at once, and not only after the retried task has ended.
+    if (this.model.findNew(this.newTask(at, isBackfill)))
+      for (const [task, hadOthers] of this.mayBeDone)
+        if (hadOthers || isUnfinished(task)) this.done.add(task);
   }
 
   unfinished(): Task[] {
@@ -172,6 +184,7 @@ export class Schedule {
 
   private isTurnOf(at: number, overlap: Overlap): boolean {
     if (overlap === "wait" && !this.isHeld) this.findCompleted();
+    else if (overlap === "wait") this.mayFindCompleted({ at, isBackfill: false });
     const isBehind = (this.waiting[0]?.at ?? at) < at;
     if (overlap === "wait" && (isBehind || this.unfinished().length > 0)) {
       this.isHeld = true;
@@ -200,14 +213,7 @@ export class Schedule {
     const [run] = this.waiting;
     if (!run || (this.isHeld && !this.isPaused && (this.due[0] as number) <= run.at)) return;
     if (isAtOnce) this.findCompleted();
-    const hasOthers = this.unfinished().length > 0;
-    for (const task of this.tasks)
-      if (task.state === "completed")
-        this.mayBeDone.set(task, hasOthers || this.mayBeDone.get(task) === true);
-    // Without others it would have started at once, and not only after the retried task has ended.
-    if (this.model.findNew(this.newTask(run.at, run.isBackfill)))
-      for (const [task, hadOthers] of this.mayBeDone)
-        if (hadOthers || isUnfinished(task)) this.done.add(task);
+    this.mayFindCompleted(run);
     if (this.unfinished().length > 0) this.freeSince = null;
     else if (isAtOnce || this.notices(run.at, run.isBackfill)) {
       this.findCompleted();
