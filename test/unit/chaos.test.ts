@@ -224,6 +224,10 @@ const bad: Readonly<Record<Violation["rule"], Situations>> = {
     neither: (h) =>
       h.step("returned", "charge", 1, 50).cancel("sagas/a", 60).list("sagas/a", "canceled"),
     "still waiting": (h) => h.list("sagas/a", "waiting"),
+    "failed after a cancel that the backup has": (h) =>
+      h.restore().cancel("sagas/a", 60).step("ran", "refund", 1, 90).list("sagas/a", "failed"),
+    "failed without a refund": (h) =>
+      h.restore().cancel("sagas/a", 12_000).list("sagas/a", "failed"),
   },
   "a batch counts its tasks, and has its follow-up tasks": {
     "a wrong total": (h) => h.batch("completed", 2, ["success", "finish"]),
@@ -298,6 +302,12 @@ const good: Situations = {
     h.restore().step("returned", "ship", 1, 12_000).step("ran", "ship", 2, 21_000);
     h.list("sagas/a");
   },
+  "a refunded saga that fails, because a restore has lost its cancel": (h) =>
+    h
+      .restore()
+      .cancel("sagas/a", 12_000)
+      .step("ran", "refund", 1, 13_000)
+      .list("sagas/a", "failed"),
   "a batch that a restore fails": (h) => h.restore().batch("failed", 1, ["finish"]),
   "limits that are used in full": (h) => h.limited(8, 35),
   "a task that another claim takes": (h) =>

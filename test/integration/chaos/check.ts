@@ -313,7 +313,10 @@ const finalRules = {
         state === "completed"
           ? hasRun("ship") && !isStored("refund")
           : state === "canceled" && isCanceled && (hasRun("refund") || !isStored("charge"));
-      if (!isRight || (isStored("ship") && isStored("refund"))) {
+      // A handler that outlives the restore of a lost cancel stores its refund, and so must not ship.
+      const hasLostCancel = task.cancels.some((cancel) => facts.mayBeUndone(cancel));
+      const isStopped = state === "failed" && hasLostCancel && hasRun("refund");
+      if (!(isRight || isStopped) || (isStored("ship") && isStored("refund"))) {
         const steps = new Set(task.steps.map(({ step }) => step));
         yield `${labelOf(task)} is ${state} after the steps ${[...steps].join(", ")}`;
       }
