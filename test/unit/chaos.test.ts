@@ -226,6 +226,10 @@ const bad: Readonly<Record<Violation["rule"], Situations>> = {
     "still waiting": (h) => h.list("sagas/a", "waiting"),
     "failed after a cancel that the backup has": (h) =>
       h.restore().cancel("sagas/a", 60).step("ran", "refund", 1, 90).list("sagas/a", "failed"),
+    "failed after a refund and a shipment": (h) => {
+      h.restore().cancel("sagas/a", 12_000).step("ran", "refund", 1, 13_000);
+      h.step("returned", "ship", 2, 21_000).list("sagas/a", "failed");
+    },
     "failed without a refund": (h) =>
       h.restore().cancel("sagas/a", 12_000).list("sagas/a", "failed"),
   },

@@ -313,9 +313,10 @@ const finalRules = {
         state === "completed"
           ? hasRun("ship") && !isStored("refund")
           : state === "canceled" && isCanceled && (hasRun("refund") || !isStored("charge"));
-      // A handler that outlives the restore of a lost cancel stores its refund, and so must not ship.
+      // If a restore loses the cancel, a surviving worker still stores its refund, and the task fails.
       const hasLostCancel = task.cancels.some((cancel) => facts.mayBeUndone(cancel));
-      const isStopped = state === "failed" && hasLostCancel && hasRun("refund");
+      const isStopped =
+        state === "failed" && hasLostCancel && hasRun("refund") && !isStored("ship");
       if (!(isRight || isStopped) || (isStored("ship") && isStored("refund"))) {
         const steps = new Set(task.steps.map(({ step }) => step));
         yield `${labelOf(task)} is ${state} after the steps ${[...steps].join(", ")}`;
