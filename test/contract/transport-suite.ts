@@ -89,7 +89,7 @@ function connectionTests(fixture: TransportFixture): void {
       connected: false,
     };
     assert.equal(told.connected, true);
-    assert.deepEqual({ ...told, connected: 0, lastContactMs: 0 }, { ...seen, ...zeros });
+    assert.deepEqual({ ...told, ...zeros }, { ...seen, ...zeros });
   });
 
   it("connects with a node that starts later", async () => {
@@ -115,7 +115,7 @@ function connectionTests(fixture: TransportFixture): void {
   });
 }
 
-const zeros = { connected: 0, lastContactMs: 0 };
+const zeros = { connected: 0, lastContactMs: 0, aliveMs: 0 };
 
 function deliveryTests(fixture: TransportFixture): void {
   it("delivers a frame's sender, channel, group and type, and its parts as one body", async () => {

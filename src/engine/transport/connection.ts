@@ -335,20 +335,29 @@ const weight = 1 / 16;
 const decay = 1.002;
 
 export class PingDelay {
-  private sentMs: number | null = null;
+  /** Pings without a pong. Pongs arrive in the order of their pings. */
+  private outstanding = 0;
+  /** The ping that is being timed, and the number of pongs that precede its own. */
+  private sample: { readonly sentMs: number; preceding: number } | null = null;
   private bestMs = Number.POSITIVE_INFINITY;
   /** The average delay, ms; null before the first pong. */
   meanMs: number | null = null;
+  /** When the last ping that was timed to its pong was sent, monotonic ms; 0 before that. */
+  answeredMs = 0;
 
-  /** Records a ping, unless an earlier one is still outstanding. */
+  /** Times a ping, unless an earlier one is still being timed. */
   onPing(nowMs: number): void {
-    this.sentMs ??= nowMs;
+    this.sample ??= { sentMs: nowMs, preceding: this.outstanding };
+    this.outstanding++;
   }
 
   onPong(nowMs: number): void {
-    if (this.sentMs === null) return;
-    const tookMs = nowMs - this.sentMs;
-    this.sentMs = null;
+    const { sample } = this;
+    this.outstanding = Math.max(0, this.outstanding - 1);
+    if (sample === null || sample.preceding-- > 0) return;
+    this.sample = null;
+    this.answeredMs = sample.sentMs;
+    const tookMs = nowMs - sample.sentMs;
     this.bestMs = Math.min(this.bestMs * decay, tookMs);
     const delayMs = tookMs - this.bestMs;
     this.meanMs = this.meanMs === null ? delayMs : this.meanMs + (delayMs - this.meanMs) * weight;

@@ -175,12 +175,14 @@ export class TransportPeer {
     const { identity, isConnected: connected } = this;
     if (identity === null || this.reachedAt === "") return null;
     this.updateLastContact();
-    const delayMs = this.dialers.control.open?.delay.meanMs ?? undefined;
+    const delay = this.dialers.control.open?.delay;
+    const delayMs = delay?.meanMs ?? undefined;
     const state = {
       ...identity,
       raft: this.reachedAt,
       connected,
       lastContactMs: this.lastContactMs,
+      aliveMs: delay ? Math.max(this.dialedMs, delay.answeredMs) : 0,
     };
     return delayMs === undefined ? state : { ...state, delayMs };
   }

@@ -113,6 +113,11 @@ export interface PeerState extends NodeIdentity {
   readonly connected: boolean;
   /** When its last frame arrived, monotonic ms; 0 if none has. */
   readonly lastContactMs: number;
+  /**
+   * When this node began the last handshake or ping that the peer has answered, monotonic ms; 0 or
+   * absent if unknown. The peer ran after that time. A frame proves less, as it may outlive its sender.
+   */
+  readonly aliveMs?: number;
   /** The recent average by which pings exceed the best round trip, ms; absent if unknown. */
   readonly delayMs?: number;
 }

@@ -407,12 +407,12 @@ export class ClusterMembership implements NodeReceiver {
 
   /**
    * Returns the connected peer with this node id.
-   * @param sinceMs - requires contact since this monotonic time, because a dead process appears
-   *   connected until it times out
+   * @param sinceMs - requires proof that it ran after this monotonic time, because a dead process
+   *   appears connected until it times out
    */
   peer(nodeId: string, sinceMs = 0): NodeIdentity | null {
     for (const peer of this.connected.values()) {
-      if (peer.nodeId === nodeId && (sinceMs === 0 || this.contactMs(peer) >= sinceMs)) return peer;
+      if (peer.nodeId === nodeId && (sinceMs === 0 || this.aliveMs(peer) >= sinceMs)) return peer;
     }
     return null;
   }
@@ -427,9 +427,9 @@ export class ClusterMembership implements NodeReceiver {
     return [...this.connected.values()].filter(({ clusterId }) => clusterId !== "");
   }
 
-  private contactMs({ storeId }: NodeIdentity): number {
+  private aliveMs({ storeId }: NodeIdentity): number {
     const states = this.deps.transport.peers();
-    return states.find((state) => state.storeId === storeId)?.lastContactMs ?? 0;
+    return states.find((state) => state.storeId === storeId)?.aliveMs ?? 0;
   }
 
   /** Whether the table omits this node, or a majority of the other members reject it. */

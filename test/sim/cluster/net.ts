@@ -206,14 +206,14 @@ export class SimNet {
 
   /**
    * Returns when the peer's last ping arrived, in the receiver's monotonic ms. Pings are sent
-   * periodically while both nodes run and the link is up.
+   * periodically while both nodes run and the link is up; otherwise it returns null.
    */
-  lastPingMs(connection: Connection, to: SimTransport): number {
+  lastPingMs(connection: Connection, to: SimTransport): number | null {
     const from = connection.otherOf(to);
     const isReachable = from.isRunning && this.linkOf(from, to).cuts === 0;
     const everyMs = this.profile.silenceUs / 4000;
     const now = to.proc.monotonicMs();
-    return isReachable ? now - (now % everyMs) : 0;
+    return isReachable ? now - (now % everyMs) : null;
   }
 
   // Faults

@@ -21,6 +21,7 @@ import type { SimNet } from "./net.ts";
 
 interface KnownPeer {
   identity: NodeIdentity;
+  readonly joinedMs: number;
   lastContactMs: number;
 }
 
@@ -142,11 +143,12 @@ export class SimTransport implements Transport {
   }
 
   peers(): readonly PeerState[] {
-    return [...this.known.values()].map(({ identity, lastContactMs }) => {
+    return [...this.known.values()].map(({ identity, joinedMs, lastContactMs }) => {
       const connection = this.notified(identity.storeId);
-      const pingMs = connection ? this.net.lastPingMs(connection, this) : 0;
+      const pingMs = connection ? this.net.lastPingMs(connection, this) : null;
       const connected = connection !== undefined;
-      return { ...identity, connected, lastContactMs: Math.max(lastContactMs, pingMs) };
+      const aliveMs = pingMs === null ? 0 : Math.max(joinedMs, pingMs);
+      return { ...identity, connected, aliveMs, lastContactMs: Math.max(lastContactMs, aliveMs) };
     });
   }
 
@@ -169,7 +171,8 @@ export class SimTransport implements Transport {
     connection.notified[connection.sideOf(this)] = true;
     this.unlistedBy.delete(identity.nodeId);
     this.lastContacts.set(identity.nodeId, "other");
-    this.known.set(identity.nodeId, { identity, lastContactMs: this.proc.monotonicMs() });
+    const joinedMs = this.proc.monotonicMs();
+    this.known.set(identity.nodeId, { identity, joinedMs, lastContactMs: joinedMs });
     this.listener?.connected(identity);
   }
 

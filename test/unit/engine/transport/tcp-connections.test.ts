@@ -1,10 +1,18 @@
 /** Two nodes whose links delay, throttle, corrupt or disconnect. */
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, test } from "node:test";
+import { present } from "../../../../src/common/base/assert.ts";
+import { PingDelay } from "../../../../src/engine/transport/connection.ts";
 import type { NodeIdentity } from "../../../../src/engine/transport/transport.ts";
 import { ClusterNode, clusterIds } from "../../../contract/transport-node.ts";
 import { directions } from "../../../integration/fault-proxy.ts";
-import { createTcpHarness, settle, silenceMs, type TcpHarness } from "./tcp-environment.ts";
+import {
+  createTcpHarness,
+  settle,
+  silenceMs,
+  systemEffects,
+  type TcpHarness,
+} from "./tcp-environment.ts";
 
 /** Sends a message to every peer as soon as it is connected. */
 class EagerNode extends ClusterNode {
@@ -55,6 +63,36 @@ test("a message sent right after connecting waits until the peer is connected to
   const [a, b] = [await start("a", ["b"], EagerNode), await start("b", ["a"], EagerNode)];
   await settle(() => a.sees(b) && b.sees(a));
   await settle(() => a.frames.length === 1 && b.frames.length === 1);
+});
+
+test("a peer is known to have run after a time by its answer to a ping, not by its frames", async () => {
+  // The connection must outlast the silence.
+  await harness.end();
+  harness = await createTcpHarness(undefined, 4_000);
+  const [a, b] = await startPair();
+  const state = () => present(a.transport.peers()[0], "b");
+  const aliveMs = () => present(state().aliveMs, "aliveMs");
+  const sinceMs = systemEffects.clock.monotonicMs();
+  await settle(() => aliveMs() > sinceMs);
+
+  harness.proxy("a", "b").silence("target");
+  const cutMs = systemEffects.clock.monotonicMs();
+  assert.ok(b.send(a, "control", 1, 1, "late"));
+  await settle(() => a.frames.length === 1);
+  assert.ok(state().lastContactMs >= cutMs);
+  assert.ok(aliveMs() <= cutMs);
+});
+
+test("the pong of an earlier ping does not answer a later one", () => {
+  const delay = new PingDelay();
+  delay.onPing(100);
+  delay.onPing(200);
+  delay.onPong(250);
+  delay.onPing(300);
+  delay.onPong(350);
+  assert.equal(delay.answeredMs, 100);
+  delay.onPong(450);
+  assert.equal(delay.answeredMs, 300);
 });
 
 test("a slow link does not time out: large frames arrive and no connection is closed", async () => {
