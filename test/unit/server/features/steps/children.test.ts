@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../../../src/common/base/constants/index.ts";
 import { batchWaitsQuery } from "../../../../../src/server/features/steps/queries.ts";
-import { assertHas, type Body, itemOf, StepNode } from "./harness.ts";
+import { assertHas, type Body, itemOf, StepNode, setConstants } from "./harness.ts";
 
 const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>, Partial<Body>]> = {
   completes: [
@@ -90,6 +90,35 @@ describe("a child", () => {
       await node.check();
     });
   }
+
+  test("that is canceled while it runs completes despite a restricted token, a quota and full steps", async (t) => {
+    const node = await StepNode.start(4, { tasks: 2 });
+    const lease = await node.open();
+    const child = await node.invoke(lease);
+    await node.suspend(lease, "kid");
+    const running = await node.claim("kids");
+    setConstants(t, { stepsPerTask: 1 });
+    assertHas(await node.send("POST /tasks", "", { queue: "q", payload: 1 }), {
+      code: "rate_limited",
+    });
+    const { identity } = node;
+    const only = (name: string) => ({
+      ...identity,
+      queues: new Set([name]),
+      mayUse: (queue: string) => queue === name,
+    });
+    node.identity = only("q");
+    await node.change("cancel", lease.id);
+    await node.wait(1000);
+    node.identity = only("kids");
+    const holder = { leaseToken: running.leaseToken };
+    assertHas(await node.must("POST /tasks/:id/heartbeat", child, holder), { canceled: true });
+    await node.finish(running, { state: "completed", result: "x".repeat(200_000) });
+    node.identity = identity;
+    await node.wait(1000);
+    assert.equal(await node.states(lease.id), "kid:completed");
+    await node.check();
+  });
 
   test("that is canceled while it runs frees its ordered key when its attempt ends", async () => {
     const node = await StepNode.start();
