@@ -1,13 +1,16 @@
 /**
- * One tenant fills a small disk with results while another tenant keeps working. Needs its own file
- * system, which only root can mount, and is skipped otherwise.
+ * One node on a small disk that fills up. Needs its own file system, which only root can mount, and is
+ * skipped otherwise.
  */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
+import { rm } from "node:fs/promises";
 import { after, test } from "node:test";
+import { createClient, defineTask } from "../../src/clients/typescript/index.ts";
 import { mountPermission, requires } from "../prerequisites.ts";
 import { fetchJson, request, targetEnv, tokens } from "./attacks/target.ts";
-import { launchServer, makeDirectory } from "./process.ts";
+import { launchServer, makeDirectory, startServer } from "./process.ts";
+import { until } from "./shard-processes.ts";
 import { SmallDisk } from "./small-disk.ts";
 
 const directory = makeDirectory();
@@ -20,6 +23,54 @@ after(() => {
 
 interface Claimed {
   readonly id: string;
+}
+
+for (const transport of ["grpc", "http"] as const) {
+  const name = `over ${transport}, a result waits for space, and its parent does not compensate`;
+  test(name, requires(mountPermission(disk.isMounted)), async (t) => {
+    const server = await startServer(`${disk.path}/${transport}`);
+    const client = createClient(server.url, { transport });
+    t.after(async () => {
+      await client.close();
+      server.signal("SIGKILL");
+      await server.ended;
+      await rm(`${disk.path}/${transport}`, { recursive: true });
+      await disk.leave(336);
+    });
+    const isFull = async () =>
+      (await request(server.url, "/v1/tasks", { queue: "more", payload: 1 })).status === 507;
+    const trail: string[] = [];
+    const shipped = Promise.withResolvers<string>();
+    const label = "x".repeat(1000);
+    const ship = defineTask({
+      name: "ship",
+      options: { leaseSeconds: 3 },
+      async handler(_: object, { task }) {
+        await disk.leave(200);
+        await until("creates are rejected", isFull);
+        trail.push("ship");
+        shipped.resolve(task.id);
+        return label;
+      },
+    });
+    const order = defineTask({
+      name: "order",
+      handler: (_: object, { step }) =>
+        step.invoke(ship, {}).catch(() => step.run("refund", () => void trail.push("refund"))),
+    });
+    await client.createWorker({ tasks: [order, ship] }).start();
+    const handle = await client.tasks.enqueue(order, {});
+    const id = await shipped.promise;
+    const beyondMs = Date.now() + 10_000;
+    await until("the lease is renewed", async () => {
+      const { state, leaseUntil } = await client.tasks.get(id);
+      assert.equal(state, "leased");
+      return Date.parse(leaseUntil ?? "") > beyondMs;
+    });
+    await disk.leave(336);
+    assert.equal(await handle.result(), label);
+    assert.deepEqual(trail, ["ship"]);
+  });
 }
 
 test(
@@ -42,7 +93,7 @@ test(
       const body = { state: "completed", ...(result !== undefined && { result }) };
       return request(server.url, `/v1/tasks/${task?.id}/result`, body, token);
     };
-    const until = async (isSo: () => Promise<boolean>, what: string) => {
+    const timeUntil = async (isSo: () => Promise<boolean>, what: string) => {
       const from = performance.now();
       while (!(await isSo())) {
         assert.ok(performance.now() - from < 120_000, what);
@@ -58,7 +109,7 @@ test(
         ({ ok }) => ok,
         () => false,
       );
-    await until(isReady, "the node is ready");
+    await timeUntil(isReady, "the node is ready");
     await create("fill", 1000, attacker);
     await create("calm", 20, bystander);
     const held = await claim("calm", 10, bystander);
@@ -79,7 +130,7 @@ test(
       await disk.leaveAtMost(200);
       return (await creates()) === 507;
     };
-    await until(isFull, "creates are rejected");
+    await timeUntil(isFull, "creates are rejected");
     assert.equal((await settle(held[0], { ok: true }, bystander)).status, 200, "a short result");
     assert.equal((await claim("calm", 1, bystander)).length, 1, "claims continue");
 
@@ -92,12 +143,15 @@ test(
       await disk.leave(90);
       return false;
     };
-    await until(isLast, "short results are rejected, and settles without a result are accepted");
+    await timeUntil(
+      isLast,
+      "short results are rejected, and settles without a result are accepted",
+    );
 
     await disk.leave(246); // 10 MiB below the reserve, of the 20 and more that the results take
     const purge = { states: ["completed"], limit: 1000 };
     await fetchJson(server.url, "/v1/queues/fill/purge", purge, 200, attacker);
-    const ms = await until(async () => (await creates()) === 202, "the node takes tasks again");
+    const ms = await timeUntil(async () => (await creates()) === 202, "the node takes tasks again");
     console.log(`creates are taken ${(ms / 1000).toFixed(1)} s after a purge`);
     server.signal("SIGTERM");
     assert.equal((await server.ended).code, 0);

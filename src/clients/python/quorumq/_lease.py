@@ -416,7 +416,7 @@ class Lease:
         if settlement.route == "result" and self._execution.state.cost is not None:
             fields["cost"] = self._execution.state.cost
         try:
-            await self._send(settlement.route, fields, self._seconds_left())
+            await self._send_settlement(settlement.route, fields)
             self.is_settled = True
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
@@ -427,6 +427,24 @@ class Lease:
                 await self._settle(plain_failure(settlement))
             elif rejection.code == "permission_denied" or not is_confirmation:
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
+
+    async def _send_settlement(self, route: str, fields: Json) -> Any:
+        """A result waits for disk space under its lease and in its slot, because its work is done."""
+        interval = min(self._seconds / 3, _HEARTBEAT_SECONDS_MAX)
+        while True:
+            try:
+                return await self._send(route, fields, self._seconds_left())
+            except QuorumQError as error:
+                is_result = fields.get("state") == "completed"
+                if error.code != "insufficient_storage" or not is_result or self._is_lost:
+                    raise
+                if self._over_at != math.inf:
+                    text = "the result of %s waits: %s"
+                    logger.warning(text, self._name, error, extra=self._extra)
+            self._over_at = math.inf
+            if time.monotonic() - self._renewed_at >= interval:
+                await self._heartbeat({})
+            await asyncio.sleep(min(interval, 1))
 
     async def _send(self, route: str, fields: Json, seconds: float) -> Any:
         fields = self.pipeline.with_encoded(fields, "result", "result", self.task.queue)

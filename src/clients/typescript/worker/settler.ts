@@ -1,7 +1,7 @@
 /**
  * Sends settlements and waits for their acks. The results of one event-loop iteration share frames;
  * other settlements are sent individually. After a lost stream or a retryable error, a settlement
- * is resent until its lease expires.
+ * is resent until its lease expires. A result for which the disk has no space keeps its lease.
  */
 import type { AckFailure, SettleAcks } from "../../../common/api/protobuf/received-ack-coder.ts";
 import type { ResultInput } from "../../../common/api/protobuf/settle-coder.ts";
@@ -35,7 +35,7 @@ export interface SettlerEvents {
    * This iteration's settlements were written. Anything written now shares their packet and commit.
    */
   sent(): void;
-  /** The token lacks permission to send results. Called once until no denied result remains. */
+  /** The token may not send results, or the disk is full. Called once until no denied result remains. */
   denied(error: QuorumQError, taskId: string): void;
   /** The server rejected the task's result or error, so the task is settled without it. */
   unstorable(error: QuorumQError, taskId: string): void;
@@ -52,12 +52,12 @@ export class Settler {
   /** Tasks in the state `settling`, by id. */
   private readonly settling = new Map<string, LeasedTask>();
   private unsent: LeasedTask[] = [];
-  /** Tasks whose results the token lacks permission to send. */
+  /** Tasks whose results wait for permission or for disk space. */
   private readonly denied = new Set<LeasedTask>();
   /** Whether settlements will be written at the end of this event-loop iteration. */
   isFlushDue = false;
   private retryTimer: TimerHandle | null = null;
-  /** The tasks whose shard has no leader. They have their own backoff, and hold up no others. */
+  /** The tasks whose shard has no leader or no space. They have their own backoff, and hold up no others. */
   private leaderless: LeasedTask[] = [];
   private leaderlessTimer: TimerHandle | null = null;
   /** The largest result that the connected node accepts. */
@@ -80,8 +80,8 @@ export class Settler {
   }
 
   /**
-   * Whether the token lacks permission to send results. The worker then stops claiming,
-   * because all work would be wasted, and resends the pending results until their leases expire.
+   * Whether results wait for permission or for disk space. The worker then stops claiming, because
+   * all work would be wasted, and resends the pending results until their leases expire.
    */
   get isDenied(): boolean {
     return this.denied.size > 0;
@@ -202,12 +202,20 @@ export class Settler {
     // A token that may not nack or abandon can still complete other tasks.
     if (error.code === "permission_denied" && resultOf(held) !== null) {
       this.deny(held, error);
+      this.retryLater(held);
+      return;
+    }
+    // A failure would report work that is done as not done, and a parent would compensate for it.
+    if (error.code === "insufficient_storage" && held.settlement?.kind === "complete") {
+      this.deny(held, error);
+      this.renew(held);
+      this.awaitShard(held);
       return;
     }
     const attempts = held.failures + 1;
     const next = decideRetry({ code: error.code, attempts, isRepeatable: true });
     if (error.code === "no_leader") {
-      this.awaitLeader(held);
+      this.awaitShard(held);
       if (next === "elsewhere") this.stream.move(error);
       return;
     }
@@ -234,7 +242,7 @@ export class Settler {
     });
   }
 
-  private awaitLeader(held: LeasedTask): void {
+  private awaitShard(held: LeasedTask): void {
     const { timers, random } = this.effects;
     const round = Math.min(held.failures++, leaderlessRoundMax);
     this.leaderless.push(held);
@@ -248,7 +256,15 @@ export class Settler {
   private deny(held: LeasedTask, error: QuorumQError): void {
     if (!this.isDenied) this.events.denied(error, held.task.id);
     this.denied.add(held);
-    this.retryLater(held);
+  }
+
+  /** Renews the lease if that is due. Whether it has survived shows once the result is admitted. */
+  private renew(held: LeasedTask): void {
+    const nowMs = this.effects.clock.monotonicMs();
+    if (nowMs < held.renewAtMs) return;
+    held.renewAtMs = nowMs + held.leaseMs / 3;
+    held.leaseEndsMs = nowMs + held.leaseMs;
+    this.stream.heartbeat(held.claim, { extendSeconds: Math.ceil(held.leaseMs / 1000) });
   }
 
   private onPermanentError(held: LeasedTask, error: QuorumQError): void {
