@@ -106,14 +106,15 @@ class FaultTest(Case):
             handle = self.client.tasks.enqueue(self.queue, 2)
             self.assertEqual((handle.result(DEADLINE), handle.get().attempts), (2, 1))
 
-    def test_a_result_waits_for_disk_space_under_its_lease(self):
+    def wait_for_space(self, route):
         calls = []
 
-        def handler(payload):
+        def handler(payload, context):
             calls.append(payload)
+            context.output("text")
             return payload
 
-        proxy = Proxy([(507, "insufficient_storage", {})] * 6, "/result")
+        proxy = Proxy([(507, "insufficient_storage", {})] * 6, route)
         options = {"handler": handler, "lease_seconds": 3, "concurrency": 1}
         first, second = [self.client.tasks.enqueue(self.queue, n) for n in (1, 2)]
         with self.through(proxy).create_worker(queues=[self.queue], **options):
@@ -121,6 +122,12 @@ class FaultTest(Case):
             self.assertEqual(len(calls), 1)
             self.assertEqual((first.result(DEADLINE), second.result(DEADLINE)), (1, 2))
         self.assertEqual(sorted(calls), [1, 2])
+
+    def test_a_result_waits_for_disk_space_under_its_lease(self):
+        self.wait_for_space("/result")
+
+    def test_output_waits_for_disk_space_under_its_lease(self):
+        self.wait_for_space("/output")
 
     def test_the_tasks_of_a_lost_claim_return_without_an_attempt(self):
         calls, release = [], threading.Event()

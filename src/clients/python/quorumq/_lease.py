@@ -90,6 +90,7 @@ class Lease:
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
         self._over_at = math.inf
+        self._lacked_space = False
         self._time_limit_timer: asyncio.TimerHandle | None = None
         # How the steps have given up the task. The handler's outcome is then ignored.
         self._departure: Settlement | None = None
@@ -108,7 +109,7 @@ class Lease:
     def is_stalled(self) -> bool:
         """Whether its handler has ended long ago, and it still waits for its shard."""
         is_late = time.monotonic() - self._over_at > _STALL_SECONDS
-        return is_late and self._execution.done.done()
+        return is_late and self._execution.done.done() and not self._lacked_space
 
     def stop(self) -> None:
         self.is_stopping = True
@@ -170,14 +171,25 @@ class Lease:
             fields = self.pipeline.with_encoded(fields, "text", "output", self.task.queue)
             body = encode_json({**fields, "leaseToken": self._holder["leaseToken"]})
             request = Request(method, path, body, reports_doubt=False)
+        return await self._with_space(
+            lambda: self._transport.request(request, self._seconds_left())
+        )
+
+    async def _with_space(self, send: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        """Waits for disk space under the lease and in its slot. Giving up would repeat work."""
+        interval = min(self._seconds / 3, _HEARTBEAT_SECONDS_MAX)
         while True:
             try:
-                return await self._transport.request(request, self._seconds_left())
+                return await send()
             except QuorumQError as error:
-                # Giving up for lack of space would repeat work that is done.
-                if error.code != "insufficient_storage" or self._seconds_left() <= 0:
+                if error.code != "insufficient_storage" or self._is_lost:
                     raise
-            await asyncio.sleep(1)
+                if not self._lacked_space:
+                    logger.warning("%s waits: %s", self._name, error, extra=self._extra)
+            self._lacked_space = True
+            if self._over.is_set() and time.monotonic() - self._renewed_at >= interval:
+                await self._heartbeat({})
+            await asyncio.sleep(min(interval, 1))
 
     async def _finish_output(self, settlement: Settlement) -> Settlement:
         """Returns the settlement, or the failure that replaces a result whose output is missing."""
@@ -415,8 +427,12 @@ class Lease:
         fields = dict(settlement.fields)
         if settlement.route == "result" and self._execution.state.cost is not None:
             fields["cost"] = self._execution.state.cost
+
+        def send() -> Coroutine[Any, Any, Any]:
+            return self._send(settlement.route, fields, self._seconds_left())
+
         try:
-            await self._send_settlement(settlement.route, fields)
+            await (self._with_space(send) if fields.get("state") == "completed" else send())
             self.is_settled = True
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
@@ -427,24 +443,6 @@ class Lease:
                 await self._settle(plain_failure(settlement))
             elif rejection.code == "permission_denied" or not is_confirmation:
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
-
-    async def _send_settlement(self, route: str, fields: Json) -> Any:
-        """A result waits for disk space under its lease and in its slot, because its work is done."""
-        interval = min(self._seconds / 3, _HEARTBEAT_SECONDS_MAX)
-        while True:
-            try:
-                return await self._send(route, fields, self._seconds_left())
-            except QuorumQError as error:
-                is_result = fields.get("state") == "completed"
-                if error.code != "insufficient_storage" or not is_result or self._is_lost:
-                    raise
-                if self._over_at != math.inf:
-                    text = "the result of %s waits: %s"
-                    logger.warning(text, self._name, error, extra=self._extra)
-            self._over_at = math.inf
-            if time.monotonic() - self._renewed_at >= interval:
-                await self._heartbeat({})
-            await asyncio.sleep(min(interval, 1))
 
     async def _send(self, route: str, fields: Json, seconds: float) -> Any:
         fields = self.pipeline.with_encoded(fields, "result", "result", self.task.queue)

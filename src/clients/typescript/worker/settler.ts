@@ -281,7 +281,7 @@ export class Settler {
       this.enqueue(held);
       return;
     }
-    if (!hasResult || isLeaseGone(error)) {
+    if (!hasResult || isLeaseGone(error) || isAmbiguous(error.code)) {
       this.fail(held, isConclusive(held, error) ? error : asAmbiguous(error));
       return;
     }

@@ -64,3 +64,14 @@ for (const kind of ["result_batch", "nack", "heartbeat"]) {
     assert.match(String(await line), /^quorumq: .*refused/u);
   });
 }
+
+test("an internal error does not turn a result into a failure", bounded, async () => {
+  server.rejectSettles.set("result_batch", "internal");
+  const worker = await start(() => 1);
+  server.addTask("mail", "1");
+  assert.equal(await nextLoss(worker), "internal");
+  assert.deepEqual(
+    results().map(({ status }) => status),
+    ["COMPLETED", "COMPLETED"],
+  );
+});
