@@ -189,7 +189,9 @@ function neededOf(quorum: Voters, up: Voters): Voters {
 function intendedMargin({ nodes, replicas }: PlacementTable, expectedNodes: number): Margin {
   const members = nodes.filter(({ state }) => state !== "removing");
   const all = members.filter(({ state }) => state === "active");
-  const count = replicas === "all" ? all.length + expectedNodes : replicas;
+  const asked = replicas === "all" ? all.length + expectedNodes : replicas;
+  // Two nodes survive no failure, so they are a cluster of three that lacks one.
+  const count = asked === 2 ? 3 : asked;
   const failures = Math.max(0, (count - 1) >> 1);
   const sizes = new Map<Domain, number>();
   for (const node of replicas === "all" ? all : members) {

@@ -52,7 +52,7 @@ export function taskHasActed(steps: readonly StepEntry[]): QueueError {
     "precondition_failed",
     `the task or one of its children has already acted on the failure${actionsOf(steps)}, and may need no retry: ` +
       (child
-        ? `to finish a child's failed cleanup, retry that child, such as ${child.subject}; `
+        ? `only if a child's own cleanup has failed, retry that child, such as ${child.subject}; `
         : "") +
       `if that was a compensation of all its work, you can repeat the work from its first step${first ? `, ${quoted(first)}` : ""} (fromStep with compensated, --from-step --compensated); ` +
       "only if it has undone nothing, such as an alert, continue with force",

@@ -170,6 +170,14 @@ test("one voter of three is short, also before the nodes of a restored cluster h
   assert.match(textOf(alone, surveyOf("1", ["1"], { 1: { expectedNodes: 2 } })), /1 of 3 voters/u);
 });
 
+test("two nodes are short of a third, although every member runs", () => {
+  for (const voters of ["12", "1"]) {
+    const table = tableOf("--", "all", voters);
+    const [problem] = marginProblems(table, marginsOf(table, surveyOf("12", [voters])));
+    assert.match(problem?.text ?? "", /the cluster has 2 of 3 active nodes, so add a node/u);
+  }
+});
+
 test("shards with different numbers of voters are described separately", () => {
   const voters = ["12345", "124", "1", "134"];
   const one = tableOf("-----", 3, "1");
