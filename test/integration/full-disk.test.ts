@@ -37,8 +37,11 @@ for (const transport of ["grpc", "http"] as const) {
       await rm(`${disk.path}/${transport}`, { recursive: true });
       await disk.leave(336);
     });
-    const isFull = async () =>
-      (await request(server.url, "/v1/tasks", { queue: "more", payload: 1 })).status === 507;
+    const isFull = () =>
+      client.tasks.enqueue("more", 1).then(
+        () => false,
+        ({ code }) => code === "insufficient_storage",
+      );
     const trail: string[] = [];
     const shipped = Promise.withResolvers<string>();
     const label = "x".repeat(1000);
