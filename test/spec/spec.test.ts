@@ -42,6 +42,7 @@ const regressions = [
   [556640786, "a wait that a retry reopens may precede a later timeout that no handler has seen"],
   [571240426, "a cost's debt outlasts a rate that could have paid the cost at once"],
   [571260813, "a waiting claim yields for longer to a queue that has started a task meanwhile"],
+  [153713725, "a cancel does not count a task whose cleanup its workflow's failure has begun"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -112,6 +112,17 @@ const countNear = (count: number, shown: number | undefined, doubtful: number) =
 const mayComeLate = (model: Model, tasks: readonly Task[], task: Task) =>
   model.shards > 1 && tasks.some((other) => other === parentOf(model, task)?.[0]);
 
+/** Returns whether the cancel of another selected task fails the workflow of a task. */
+function failsByOther(model: Model, selected: readonly Task[], task: Task): boolean {
+  const members = model.tasks.filter(
+    ({ origin, fields }) => origin === "workflow" && fields.workflowId === task.fields.workflowId,
+  );
+  const edges = members.flatMap(({ fields }) => ("after" in fields ? fields.after : []));
+  return selected.some(
+    (one) => one !== task && members.includes(one) && edges.includes(`${one.name}=fail`),
+  );
+}
+
 /** Returns the response of a bulk retry, which names its count `name`. */
 function rerunMany(
   model: Model,
@@ -239,10 +250,11 @@ export const admin: Feature = (model) => {
         if (!wereEnding.includes(task)) doubtRevival(task);
     }
     // A child is not counted if its parent's cancel has removed it, or has begun its cleanup. Nor is it if
-    // that cancel reaches its shard before the selection does.
+    // that cancel reaches its shard before the selection does. The failure of a workflow may begin a cleanup too.
     const mayBeGone = (task: Task) =>
-      task.origin === "child" &&
-      (!model.shown(task) || isEnding(task) || (!ids && mayComeLate(model, tasks, task)));
+      task.origin === "child"
+        ? !model.shown(task) || isEnding(task) || (!ids && mayComeLate(model, tasks, task))
+        : task.origin === "workflow" && isEnding(task) && failsByOther(model, tasks, task);
     const { changed } = count(
       (task) => task.state === "canceled" || (isEnding(task) && !wereEnding.includes(task)),
     );
