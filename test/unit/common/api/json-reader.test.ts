@@ -263,9 +263,14 @@ function leastMs(rounds: number, ...ways: readonly (() => void)[]): number[] {
   return least;
 }
 
+function mebibyteOf(piece: string, open: string, close: string): Buffer {
+  return Buffer.from(open + piece.repeat(Math.floor((1 << 20) / piece.length)) + close);
+}
+
 for (const [name, piece, open, close] of hostile) {
   test(`1 MiB of ${name} is read in a few ms`, () => {
-    const bytes = Buffer.from(open + piece.repeat(Math.floor((1 << 20) / piece.length)) + close);
+    const bytes = mebibyteOf(piece, open, close);
+    const ordinary = mebibyteOf('{"a":1,"b":2},', "[", "1]");
     const own = () => {
       try {
         reader.parse(bytes, shape);
@@ -273,10 +278,11 @@ for (const [name, piece, open, close] of hostile) {
         assert.ok(error instanceof QueueError);
       }
     };
-    const [ms = 0, builtIn = 0] = leastMs(10, own, () => JSON.parse(bytes.toString()));
-    // 2 to 11 ms on a quiet machine. On a busy one the built-in parser is the reference.
+    const [ms = 0, builtIn = 0] = leastMs(10, own, () => JSON.parse(ordinary.toString()));
+    // 2 to 11 ms on a fast machine. On a slow one the built-in parser is the reference. It always
+    // reads the same body, because its shortcuts for others change with the version of Node.js.
     assert.ok(
-      ms < timeLimit(Math.max(20, 5 * builtIn)),
+      ms < timeLimit(Math.max(20, 3 * builtIn)),
       `${ms.toFixed(1)} ms, built in ${builtIn.toFixed(1)}`,
     );
   });
