@@ -28,6 +28,9 @@ const actions = {
     await step.run("second", (own) => own.output("c"));
     output("d");
   },
+  async recover({ step }) {
+    await step.run("parse", parseInvoice).catch(() => undefined);
+  },
   flood({ output }) {
     for (let i = 0; i < 20; i++) output("x".repeat(100_000));
   },

@@ -96,6 +96,13 @@ for (const kind of ["thread", "process"] as const) {
       await assert.rejects(run("flood", { maxAttempts: 5 }), /output of a task holds at most/u);
     });
 
+    test("logs the failure of a step that the handler catches", async () => {
+      const line = logged('attempt of the step "parse" failed: no total: no lines');
+      await run("recover");
+      const { err } = (await line) as { err: Error };
+      assert.match(err.stack ?? "", /parseInvoice/u);
+    });
+
     test("its errors keep their class, stack, causes and effect", async () => {
       const { type, stack = "", causes } = (await exceptionOf("throw")) ?? {};
       assert.deepEqual([type, causes?.[0]?.type], ["TypeError", "RangeError"]);

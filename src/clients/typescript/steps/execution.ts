@@ -760,7 +760,7 @@ export class StepExecution implements StepListener {
   private async resend(link: StepLink, op: StepOp, fields: string, error: QuorumQError) {
     const hasValue = (op === "save" || op === "checkpoint") && fields.includes(',"result":');
     if (hasValue && rejectingCodes.has(error.code))
-      return this.send("fail", failureOfRejected(link.taskId, op, fields, error.message));
+      return this.send("fail", failureOfRejected(link, op, fields, error.message));
     if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
     this.blocked++;
     await this.until(() => this.link !== link || this.revocation !== null);

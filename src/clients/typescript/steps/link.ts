@@ -136,6 +136,8 @@ export interface StepLink {
   abortHandler(reason: QuorumQError): void;
   /** Adds a line to the task's log and to the worker's. */
   warn(text: string): void;
+  /** Adds a failed attempt of a step to the worker's log, if there is a worker. */
+  logFailure?(name: string, error: unknown): void;
 }
 
 /** What a worker tells the execution that uses its link. */

@@ -7,7 +7,7 @@ import { FailTask, PostponeTask, RetryTask } from "../errors.ts";
 import { encodeValue } from "../values/encoding.ts";
 import { exceptionOf } from "../worker/exception.ts";
 import { failureTextOf } from "../worker/worker-task.ts";
-import { fieldsOf } from "./link.ts";
+import { fieldsOf, type StepLink } from "./link.ts";
 import { errorDataOf } from "./step-errors.ts";
 
 /** The options of a step, with durations in seconds. */
@@ -63,11 +63,11 @@ export function stepValueJson(name: string, path: string, value: unknown): strin
 }
 
 /**
- * Returns the fields of the `fail` that replaces a `save` whose result the server has rejected.
+ * Logs a `save` whose result the server has rejected, and returns the fields of the `fail` that replaces it.
  * @throws FailTask for a `checkpoint`
  */
 export function failureOfRejected(
-  taskId: string,
+  link: StepLink,
   op: StepOp,
   fields: string,
   reason: string,
@@ -77,5 +77,6 @@ export function failureOfRejected(
   const path = op === "save" ? "result" : "state";
   const error = unstorable(name, reason.replace(/items\[\d+\]\.result/u, path));
   if (op !== "save") throw error;
-  return kept + failureFieldsOf(taskId, name, error, {});
+  link.logFailure?.(name, error);
+  return kept + failureFieldsOf(link.taskId, name, error, {});
 }

@@ -1,7 +1,7 @@
 /** One attempt of `step.run`. */
 import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
-import type { QuorumQError } from "../errors.ts";
+import { PostponeTask, type QuorumQError } from "../errors.ts";
 import { emitWarning } from "../host.ts";
 import { timeLimitError } from "../worker/worker-task.ts";
 import type { StepContext } from "./api.ts";
@@ -152,6 +152,8 @@ export async function attemptStep(
     if (reason?.code === "canceled")
       link.warn(`the step "${name}" was aborted, and may still take effect`);
     const error = timeout ?? thrown;
+    if (reason?.code !== "canceled" && !(error instanceof PostponeTask))
+      link.logFailure?.(name, error);
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, rules);
     return { op: "fail", fields, error };
   } finally {
@@ -162,6 +164,7 @@ export async function attemptStep(
   try {
     json = stepValueJson(name, "result", value);
   } catch (error) {
+    link.logFailure?.(name, error);
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, {});
     return { op: "fail", fields, error };
   }

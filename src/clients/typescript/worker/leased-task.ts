@@ -80,6 +80,8 @@ export interface StepHost {
   leave(held: LeasedTask, departure: Departure, request: () => Promise<unknown>): void;
   /** See `StepLink.strand`. */
   strand(release: () => void): void;
+  /** See `StepLink.logFailure`. */
+  logFailure(task: ReceivedTask, name: string, error: unknown): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -247,6 +249,10 @@ export class LeasedTask implements ProgressReporter {
   warn(text: string): void {
     this.log(text);
     this.stepHost?.logger.warn({ taskId: this.task.id, queue: this.task.queue }, text);
+  }
+
+  logFailure(name: string, error: unknown): void {
+    this.stepHost?.logFailure(this.task, name, error);
   }
 
   /** Returns whether the handler of this earlier lease could continue under a new one. */

@@ -42,7 +42,7 @@ export interface SettlerEvents {
 }
 
 /** Keeps the backoff below a second, since a shard that is down shares it with one in an election. */
-const leaderlessRoundMax = 3;
+const shardRoundMax = 3;
 
 export class Settler {
   private readonly effects: ClientEffects;
@@ -58,8 +58,8 @@ export class Settler {
   isFlushDue = false;
   private retryTimer: TimerHandle | null = null;
   /** The tasks whose shard has no leader or no space. They have their own backoff, and hold up no others. */
-  private leaderless: LeasedTask[] = [];
-  private leaderlessTimer: TimerHandle | null = null;
+  private awaitingShard: LeasedTask[] = [];
+  private shardTimer: TimerHandle | null = null;
   /** The largest result that the connected node accepts. */
   private resultBytes = assumedSizeLimits.payloadBytes;
 
@@ -81,7 +81,7 @@ export class Settler {
 
   /**
    * Whether results wait for permission or for disk space. The worker then stops claiming, because
-   * all work would be wasted, and resends the pending results until their leases expire.
+   * all work would be wasted, and resends the pending results for as long as they have leases.
    */
   get isDenied(): boolean {
     return this.denied.size > 0;
@@ -244,11 +244,11 @@ export class Settler {
 
   private awaitShard(held: LeasedTask): void {
     const { timers, random } = this.effects;
-    const round = Math.min(held.failures++, leaderlessRoundMax);
-    this.leaderless.push(held);
-    this.leaderlessTimer ??= timers.after(backoffMs(round, random), () => {
-      this.leaderlessTimer = null;
-      this.unsent.push(...this.leaderless.splice(0));
+    const round = Math.min(held.failures++, shardRoundMax);
+    this.awaitingShard.push(held);
+    this.shardTimer ??= timers.after(backoffMs(round, random), () => {
+      this.shardTimer = null;
+      this.unsent.push(...this.awaitingShard.splice(0));
       if (this.retryTimer === null) this.flush();
     });
   }
@@ -358,9 +358,9 @@ export class Settler {
   private stopRetryTimer(): void {
     this.retryTimer?.cancel();
     this.retryTimer = null;
-    this.leaderlessTimer?.cancel();
-    this.leaderlessTimer = null;
-    this.leaderless = [];
+    this.shardTimer?.cancel();
+    this.shardTimer = null;
+    this.awaitingShard = [];
   }
 }
 

@@ -21,7 +21,7 @@ import { asQuorumQError, describeThrown } from "../error-text.ts";
 import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
-import { type ClientLogger, warnVisibly } from "../logger.ts";
+import { type ClientLogger, warnOnce, warnVisibly } from "../logger.ts";
 import { type Extensions, noExtensions } from "../middleware.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import { StepBatcher } from "../steps/batcher.ts";
@@ -198,6 +198,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       isStopping: false,
       leave,
       strand,
+      logFailure: (...args) => this.logStepFailure(...args),
       now: () => new globalThis.Date(effects.clock.wallMs()),
     };
     const capacity = this.parkingCapacity();
@@ -741,12 +742,6 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     else if (departure.kind === "error")
       this.releaseSlot(held, departure.error, failureOf(held, departure.error));
     else {
-      const retry = departure.kind === "suspend" ? departure.retry : null;
-      if (retry !== null) {
-        const fields = { err: this.loggable(retry.error), ...logFieldsOf(held.task) };
-        const reason = describeThrown(retry.error);
-        this.logger.warn(fields, `attempt of the step "${retry.name}" failed: ${reason}`);
-      }
       this.releaseSlot(held, undefined, { kind: "suspend" });
       if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
     }
@@ -808,6 +803,16 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     const fields = { err: this.loggable(err), ...logFieldsOf(task) };
     if (isFinal) this.logger.error(fields, `task failed: ${describeThrown(err)}`);
     else this.logger.warn(fields, `attempt failed: ${describeThrown(err)}`);
+  }
+
+  /** Never throws, because the step's outcome is not yet stored. */
+  private logStepFailure(task: ReceivedTask, name: string, err: unknown): void {
+    const text = `attempt of the step "${name}" failed: ${describeThrown(err)}`;
+    try {
+      this.logger.warn({ err: this.loggable(err), ...logFieldsOf(task) }, text);
+    } catch (error) {
+      warnOnce("logger", `the logger threw (${describeThrown(error)}) for the line: ${text}`);
+    }
   }
 
   /** The properties of an error may hold what the codec protects, as the `result` of a FailTask does. */

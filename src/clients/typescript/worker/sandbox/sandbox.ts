@@ -235,6 +235,9 @@ export class Sandbox {
       case "warning":
         this.linkOf(context).warn(report.text);
         break;
+      case "stepFailed":
+        this.linkOf(context).logFailure(report.name, restoreThrown(report.thrown));
+        break;
       case "left":
         this.finish()?.resolve(new LeftRun(mapDeparture(report.departure, restoreThrown)));
         break;
