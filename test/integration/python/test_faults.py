@@ -129,6 +129,17 @@ class FaultTest(Case):
     def test_output_waits_for_disk_space_under_its_lease(self):
         self.wait_for_space("/output")
 
+    def test_a_wait_for_disk_space_ends_with_its_request(self):
+        full = (507, "insufficient_storage", {})
+        client = self.through(Proxy([full, None, full], ("/output", "/result")))
+        handle = self.client.tasks.enqueue(self.queue, 1)
+        with (
+            self.assertLogs("quorumq", "WARNING") as logs,
+            client.create_worker(queues=[self.queue], handler=lambda _, c: c.output("text")),
+        ):
+            handle.result(DEADLINE)
+        self.assertEqual(sum(" waits: " in line for line in logs.output), 2)
+
     def test_the_tasks_of_a_lost_claim_return_without_an_attempt(self):
         calls, release = [], threading.Event()
 

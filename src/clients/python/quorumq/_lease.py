@@ -90,7 +90,7 @@ class Lease:
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
         self._over_at = math.inf
-        self._lacked_space = False
+        self._lacks_space = False
         self._time_limit_timer: asyncio.TimerHandle | None = None
         # How the steps have given up the task. The handler's outcome is then ignored.
         self._departure: Settlement | None = None
@@ -109,7 +109,7 @@ class Lease:
     def is_stalled(self) -> bool:
         """Whether its handler has ended long ago, and it still waits for its shard."""
         is_late = time.monotonic() - self._over_at > _STALL_SECONDS
-        return is_late and self._execution.done.done() and not self._lacked_space
+        return is_late and self._execution.done.done() and not self._lacks_space
 
     def stop(self) -> None:
         self.is_stopping = True
@@ -180,13 +180,17 @@ class Lease:
         interval = min(self._seconds / 3, _HEARTBEAT_SECONDS_MAX)
         while True:
             try:
-                return await send()
+                response = await send()
             except QuorumQError as error:
                 if error.code != "insufficient_storage" or self._is_lost:
+                    self._lacks_space = False
                     raise
-                if not self._lacked_space:
+                if not self._lacks_space:
                     logger.warning("%s waits: %s", self._name, error, extra=self._extra)
-            self._lacked_space = True
+            else:
+                self._lacks_space = False
+                return response
+            self._lacks_space = True
             if self._over.is_set() and time.monotonic() - self._renewed_at >= interval:
                 await self._heartbeat({})
             await asyncio.sleep(min(interval, 1))
