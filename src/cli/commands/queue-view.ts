@@ -15,7 +15,7 @@ export const queueColumns = [
   "OLDEST",
   "CREATED/S",
   "COMPLETED/S",
-  "FAILED/S",
+  "FAILURES/S",
   "",
 ];
 
