@@ -97,7 +97,7 @@ for (const kind of ["thread", "process"] as const) {
     });
 
     test("logs the failure of a step that the handler catches", async () => {
-      const line = logged('attempt of the step "parse" failed: no total: no lines');
+      const line = logged('attempt 1 of the step "parse" failed: no total: no lines');
       await run("recover");
       const { err } = (await line) as { err: Error };
       assert.match(err.stack ?? "", /parseInvoice/u);

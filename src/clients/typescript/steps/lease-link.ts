@@ -36,7 +36,7 @@ export interface SteppingTask
   readonly outputWriter: Pick<OutputSink, "flush"> | null;
   heartbeat(extendSeconds: undefined): Promise<void>;
   strand(release: () => void): void;
-  logFailure(name: string, error: unknown): void;
+  logFailure(name: string, attempt: number, error: unknown): void;
   /** Frees the handler's slot. @param request - ends the lease, if the departure needs a request */
   leave(departure: Departure, request: () => Promise<unknown>): void;
 }
@@ -142,8 +142,8 @@ export class LeaseLink implements StepLink, ItemQueue {
     this.held.warn(text);
   }
 
-  logFailure(name: string, error: unknown): void {
-    this.held.logFailure(name, error);
+  logFailure(name: string, attempt: number, error: unknown): void {
+    this.held.logFailure(name, attempt, error);
   }
 
   send(op: StepOp, fields: string): Promise<StepResponse> {

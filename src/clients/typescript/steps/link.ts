@@ -137,7 +137,7 @@ export interface StepLink {
   /** Adds a line to the task's log and to the worker's. */
   warn(text: string): void;
   /** Adds a failed attempt of a step to the worker's log, if there is a worker. */
-  logFailure?(name: string, error: unknown): void;
+  logFailure?(name: string, attempt: number, error: unknown): void;
 }
 
 /** What a worker tells the execution that uses its link. */

@@ -73,10 +73,13 @@ export function failureOfRejected(
   reason: string,
 ): string {
   const kept = fields.slice(0, fields.indexOf(',"result":'));
-  const { name } = JSON.parse(`{${kept.slice(1)}}`) as { readonly name: string };
+  const { name, attempt = 1 } = JSON.parse(`{${kept.slice(1)}}`) as {
+    name: string;
+    attempt?: number;
+  };
   const path = op === "save" ? "result" : "state";
   const error = unstorable(name, reason.replace(/items\[\d+\]\.result/u, path));
   if (op !== "save") throw error;
-  link.logFailure?.(name, error);
+  link.logFailure?.(name, attempt, error);
   return kept + failureFieldsOf(link.taskId, name, error, {});
 }

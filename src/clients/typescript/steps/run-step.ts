@@ -153,7 +153,7 @@ export async function attemptStep(
       link.warn(`the step "${name}" was aborted, and may still take effect`);
     const error = timeout ?? thrown;
     if (reason?.code !== "canceled" && !(error instanceof PostponeTask))
-      link.logFailure?.(name, error);
+      link.logFailure?.(name, attempt.context.attempt, error);
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, rules);
     return { op: "fail", fields, error };
   } finally {
@@ -164,7 +164,7 @@ export async function attemptStep(
   try {
     json = stepValueJson(name, "result", value);
   } catch (error) {
-    link.logFailure?.(name, error);
+    link.logFailure?.(name, attempt.context.attempt, error);
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, {});
     return { op: "fail", fields, error };
   }

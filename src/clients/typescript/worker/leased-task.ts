@@ -81,7 +81,7 @@ export interface StepHost {
   /** See `StepLink.strand`. */
   strand(release: () => void): void;
   /** See `StepLink.logFailure`. */
-  logFailure(task: ReceivedTask, name: string, error: unknown): void;
+  logFailure(task: ReceivedTask, name: string, attempt: number, error: unknown): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -251,8 +251,8 @@ export class LeasedTask implements ProgressReporter {
     this.stepHost?.logger.warn({ taskId: this.task.id, queue: this.task.queue }, text);
   }
 
-  logFailure(name: string, error: unknown): void {
-    this.stepHost?.logFailure(this.task, name, error);
+  logFailure(name: string, attempt: number, error: unknown): void {
+    this.stepHost?.logFailure(this.task, name, attempt, error);
   }
 
   /** Returns whether the handler of this earlier lease could continue under a new one. */

@@ -806,10 +806,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   }
 
   /** Never throws, because the step's outcome is not yet stored. */
-  private logStepFailure(task: ReceivedTask, name: string, err: unknown): void {
-    const text = `attempt of the step "${name}" failed: ${describeThrown(err)}`;
+  private logStepFailure(task: ReceivedTask, step: string, attempt: number, err: unknown): void {
+    const text = `attempt ${attempt} of the step "${step}" failed: ${describeThrown(err)}`;
     try {
-      this.logger.warn({ err: this.loggable(err), ...logFieldsOf(task) }, text);
+      this.logger.warn({ err: this.loggable(err), ...logFieldsOf(task), step, attempt }, text);
     } catch (error) {
       warnOnce("logger", `the logger threw (${describeThrown(error)}) for the line: ${text}`);
     }

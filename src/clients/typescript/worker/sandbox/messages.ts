@@ -72,7 +72,12 @@ export type HandlerReport =
   | { readonly kind: "resume"; readonly graceMs: number }
   | { readonly kind: "timeLimit"; readonly seconds: number | undefined }
   | { readonly kind: "warning"; readonly text: string }
-  | { readonly kind: "stepFailed"; readonly name: string; readonly thrown: ThrownCopy }
+  | {
+      readonly kind: "stepFailed";
+      readonly name: string;
+      readonly attempt: number;
+      readonly thrown: ThrownCopy;
+    }
   | { readonly kind: "returned"; readonly value: ValueCopy }
   | { readonly kind: "threw"; readonly thrown: ThrownCopy };
 

@@ -236,7 +236,7 @@ export class Sandbox {
         this.linkOf(context).warn(report.text);
         break;
       case "stepFailed":
-        this.linkOf(context).logFailure(report.name, restoreThrown(report.thrown));
+        this.linkOf(context).logFailure(report.name, report.attempt, restoreThrown(report.thrown));
         break;
       case "left":
         this.finish()?.resolve(new LeftRun(mapDeparture(report.departure, restoreThrown)));

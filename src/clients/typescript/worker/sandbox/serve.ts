@@ -175,8 +175,8 @@ class SandboxedRun {
       restartTimeLimit: (seconds) => this.send({ kind: "timeLimit", seconds }),
       abortHandler: (reason) => this.abort.abort(reason),
       warn: (text) => this.send({ kind: "warning", text }),
-      logFailure: (name, error) =>
-        this.send({ kind: "stepFailed", name, thrown: copyThrown(error) }),
+      logFailure: (name, attempt, error) =>
+        this.send({ kind: "stepFailed", name, attempt, thrown: copyThrown(error) }),
     });
     if (this.abort.signal.aborted) this.steps.interrupt(this.abort.signal.reason);
     return this.steps;

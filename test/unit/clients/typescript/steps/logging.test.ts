@@ -12,12 +12,13 @@ import {
 import { startTask } from "./harness.ts";
 
 const ignore = () => undefined;
+const large = "x".repeat(2 << 20);
 
 /** Returns the task's final state, and the step that each warning names. */
 async function run(t: TestContext, handler: (context: HandlerContext) => Promise<unknown>) {
   const steps: string[] = [];
   const warn = (_: object, text: string) =>
-    void steps.push(/^attempt of the step "(.*?)" failed: /u.exec(text)?.[1] ?? text);
+    void steps.push(/^attempt 1 of the step "(.*?)" failed: /u.exec(text)?.[1] ?? text);
   const logger = { debug: ignore, info: ignore, warn, error: ignore, child: () => logger };
   const { advance, handle } = await startTask(t, handler, { logger });
   await advance("2h");
@@ -44,7 +45,7 @@ test("every failed attempt is logged once, even if it does not suspend the task"
   assert.deepEqual(outcome, ["completed", ["at once", "a", "b", "caught"]]);
 });
 
-for (const [name, value] of Object.entries({ function: ignore, large: "x".repeat(2 << 20) })) {
+for (const [name, value] of Object.entries({ function: ignore, large })) {
   test(`a result that cannot be stored is logged: ${name}`, async (t) => {
     const outcome = await run(t, ({ step }) => step.run(name, () => value as never));
     assert.deepEqual(outcome, ["failed", [name]]);
@@ -62,4 +63,16 @@ test("a logger that throws does not change the outcome of a step", async (t) => 
   await advance("1m");
   assert.equal(await handle.result(), "declined");
   assert.match(String(await warned), /cannot serialize.*"charge" failed: declined/u);
+});
+
+test("a line has the step's attempt, not the task's", async (t) => {
+  const lines: unknown[] = [];
+  const warn = ({ step, attempt }: { step?: string; attempt?: number }, text: string) =>
+    void lines.push([step, attempt, text.split(":")[0]]);
+  const logger = { debug: ignore, info: ignore, warn, error: ignore, child: () => logger };
+  const charge = ({ attempt }: StepContext) => (attempt < 3 ? assert.fail("down") : large);
+  const { advance } = await startTask(t, ({ step }) => step.run("charge", charge), { logger });
+  await advance("1h");
+  const expected = [1, 2, 3].map((n) => ["charge", n, `attempt ${n} of the step "charge" failed`]);
+  assert.deepEqual(lines, expected);
 });
