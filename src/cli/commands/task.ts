@@ -314,7 +314,10 @@ function taskFields(
     ["to retry it", task.hasSteps ? undefined : retryCommand(task)],
     ...taskFieldList.map(
       ({ name }) =>
-        [name === "defaults" ? "queue may override" : wordsOf(name), cellOf(fields[name])] as const,
+        [
+          name === "defaults" ? "defaults from its definition" : wordsOf(name),
+          cellOf(fields[name]),
+        ] as const,
     ),
     ["tenant", task.tenant],
     ["created", task.createdAt],
