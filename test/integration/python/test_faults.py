@@ -264,8 +264,10 @@ class FaultTest(Case):
     def test_a_hung_node_is_left_for_a_discovered_one(self):
         first, second = Proxy(["hang"] * 100), Proxy()
         first.members = second.members = [first, second]
-        self.through(first).tasks.enqueue(self.queue, 1)
+        with self.assertLogs("quorumq", "INFO") as logs:
+            self.through(first).tasks.enqueue(self.queue, 1)
         self.assertEqual((len(self.stored()), bool(second.tokens)), (1, True))
+        self.assertIn(f"switching from {first.url} to {second.url}", logs.output[0])
 
     def test_the_token_is_sent_only_to_members(self):
         unlisted, foreign, leader = Proxy(), Proxy(cluster_id="other"), Proxy()

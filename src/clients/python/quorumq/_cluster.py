@@ -134,6 +134,8 @@ class Cluster:
         node.verified_at, node.failed_at = -math.inf, time.monotonic()
         if self.current is node:
             self.current = min(self.nodes.values(), key=_rank)
+            if self.current is not node:
+                logger.info("switching from %s to %s after an error", node.url, self.current.url)
 
 
 def _rank(node: Node) -> float:
