@@ -195,6 +195,7 @@ describe("code", () => {
     const c = constants;
     const messageBytes = messageBytesFor(c.payloadBytesMax);
     assert.ok(c.blockTasks <= 256, "a task's offset is one byte");
+    assert.ok(c.keyedBlockTasks <= c.blockTasks, "the log's decoder accepts every merged block");
     assert.ok(c.entryCommands <= 4096, "12 bits of the lease token");
     assert.ok(messageBytes < c.blockBytes, "a message fits into a block");
     assert.ok(messageBytes < c.grpcPartialBytes, "a connection receives any message");

@@ -162,7 +162,10 @@ async function search(bug: Planted): Promise<Result> {
     const control = await runWith(bug, new Map(), seed === null ? [] : [seed]);
     if (control.outcome !== "passed") {
       const reason = pattern.exec(control.output)?.[0] ?? control.output;
-      return { kind: "UNRELATED", error: `fails without the bug: ${reason}` };
+      return {
+        kind: "UNRELATED",
+        error: `${seed === null ? "" : `seed ${seed} `}fails without the bug: ${reason}`,
+      };
     }
     // The load may have ended before the control.
     const again = usesNodes(bug) ? (await runWith(bug, plantedSources(bug), [])).outcome : outcome;

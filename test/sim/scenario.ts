@@ -50,10 +50,9 @@ export function createScenario(seed: number): Scenario {
   const random = new Stream(seed, "scenario");
   const probability = random.pick([0.15, 0.4, 0.7]);
   const interval = random.chance(0.25);
-  const limits: ConstantOverrides = {
-    ...limitsOf(random),
-    ...blockLimitsOf(new Stream(seed, "blocks")),
-  };
+  const lowered = limitsOf(random);
+  const blockTasks = lowered.blockTasks ?? 256;
+  const limits = { ...lowered, ...blockLimitsOf(new Stream(seed, "blocks"), blockTasks) };
   return {
     seed,
     faultMs: random.between(1_500, 8_000),
@@ -77,7 +76,7 @@ export function createScenario(seed: number): Scenario {
     tenants: ["acme", "bolt"].slice(0, random.between(1, 2)),
     responseLoss: random.pick([0, 0.03, 0.2]),
     payloadBytes: random.pick([20, 300, 3_000]),
-    blockTasks: limits.blockTasks ?? 256,
+    blockTasks,
     timeoutMs: Number.POSITIVE_INFINITY,
     actions: random.chance(0.5),
     isDurable: !interval,
@@ -94,8 +93,9 @@ function settingsOf(random: Stream): Settings {
   };
 }
 
-function blockLimitsOf(random: Stream): ConstantOverrides {
-  return { eraseMs: random.pick([200, 1_000]), keyedBlockTasks: random.pick([5, 64, 64]) };
+function blockLimitsOf(random: Stream, blockTasks: number): ConstantOverrides {
+  const eraseMs = random.pick([200, 1_000]);
+  return { eraseMs, keyedBlockTasks: Math.min(random.pick([5, 64, 64]), blockTasks) };
 }
 
 function limitsOf(random: Stream): ConstantOverrides {
