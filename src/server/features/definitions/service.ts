@@ -21,6 +21,7 @@ import {
   type PublishMode,
   published,
   targetOf,
+  unpublished,
 } from "./state.ts";
 
 /** A definition in a request. */
@@ -187,7 +188,7 @@ export class DefinitionService {
 
   /**
    * Applies a definition, and any later revision. Nodes may do this concurrently: one that finds that it
-   * has written the values of an old revision replaces them.
+   * may have written the values of an old revision, or of a deleted definition, replaces them.
    */
   async apply(tenant: string, first: DefinitionView, keepsOverrides = true): Promise<void> {
     const objects = new DeclaredObjects(this.context, tenant, first.queue);
@@ -195,21 +196,20 @@ export class DefinitionService {
     for (let view = first, attempt = 1; ; attempt++) {
       const target = targetOf(view);
       for (const text of view.baselines) earlier.set(text, parseContent(text));
-      try {
-        await objects.apply(
-          view.version,
-          parseContent(target),
-          [...earlier.values()],
-          keepsOverrides,
+      const error = await objects
+        .apply(view.version, parseContent(target), [...earlier.values()], keepsOverrides)
+        .catch((thrown: unknown) =>
+          thrown instanceof QueueError ? thrown : Promise.reject(thrown),
         );
-      } catch (error) {
-        const isConflict = error instanceof QueueError && error.code === "precondition_failed";
-        if (!isConflict || attempt >= applyAttemptsMax) throw error;
+      if (!error) await this.change(tenant, view, "markApplied");
+      const { byQueue } = await this.read(tenant, [view.queue]);
+      const latest = byQueue.get(view.queue) ?? { ...view, ...unpublished };
+      // Revisions start again after a deletion.
+      if (latest.revision === view.revision && latest.version === view.version) {
+        if (!error) return;
+        if (error.code !== "precondition_failed" || attempt >= applyAttemptsMax) throw error;
         continue;
       }
-      await this.change(tenant, view, "markApplied");
-      const latest = (await this.read(tenant, [view.queue])).byQueue.get(view.queue);
-      if (latest === undefined || latest.revision === view.revision) return;
       earlier.set(target, parseContent(target));
       view = latest;
     }

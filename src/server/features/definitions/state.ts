@@ -67,7 +67,7 @@ export interface Publication {
   readonly rollbackMs: number;
 }
 
-const unpublished: DefinitionState = {
+export const unpublished: DefinitionState = {
   revision: 0,
   version: emptyVersion,
   content: emptyContent,

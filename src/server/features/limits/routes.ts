@@ -53,7 +53,8 @@ export const limitRoutes = [
       const settings = checkedLimit(name, call.body);
       const set = () => call.service.set(call.tenant, name, settings, preconditionOf(call));
       const target = { limit: name, ...fieldsOfLimit(settings) };
-      return responseWithETag(call, await audited(call, "set limit", target, set));
+      await audited(call, "set limit", target, set);
+      return responseWithETag(call, await call.service.get(call.tenant, name));
     },
   }),
   route({

@@ -46,20 +46,9 @@ export class LimitService {
     this.shards = shards;
   }
 
-  /** Creates or replaces a limit. Running tasks are not affected. */
-  async set(
-    tenant: string,
-    name: string,
-    settings: LimitSettings,
-    precondition: Precondition = [],
-  ): Promise<LimitView> {
-    await this.setEverywhere(tenant, name, settings, precondition);
-    return this.get(tenant, name);
-  }
-
   /** Removes a limit. Its queues continue without it. */
   remove(tenant: string, name: string, precondition: Precondition = []): Promise<void> {
-    return this.setEverywhere(tenant, name, null, precondition);
+    return this.set(tenant, name, null, precondition);
   }
 
   /**
@@ -67,11 +56,11 @@ export class LimitService {
    * in effect on return. The allocator (jobs.ts) repairs any shard where that fails. The settings
    * log keeps the change ahead of the key overrides that follow it.
    */
-  private async setEverywhere(
+  async set(
     tenant: string,
     name: string,
     settings: LimitSettings | null,
-    precondition: Precondition,
+    precondition: Precondition = [],
   ): Promise<void> {
     const { shardCount: shards } = this.shards.routes;
     const home = homeOfLimit(tenant, name, shards);

@@ -23,7 +23,13 @@ import {
   timeFieldMs,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { inSlices, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
+import {
+  audited,
+  inSlices,
+  pageQuery,
+  paginate,
+  serializeBody,
+} from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, producerOrAdmin, routeFactory } from "../../edge/http/route.ts";
 import { fieldMembers } from "../../edge/http/task-json.ts";
 import { missingShardsOf } from "../../router/shard-survey.ts";
@@ -77,7 +83,8 @@ export const scheduleRoutes = [
       rejectDotSegment("name", name);
       checkAnyShardAllowed(call, call.body, "scheduled tasks");
       const schedule = toSchedule(call, call.body, name);
-      return scheduleJson(call, visible(call, await call.service.set(call.tenant, schedule)));
+      await logged(call, "set", () => call.service.set(call.tenant, schedule));
+      return scheduleJson(call, await readSchedule(call));
     },
   }),
   route({
@@ -119,7 +126,7 @@ export const scheduleRoutes = [
     ...producerOrAdmin,
     response: [200, deletedSchema, "The schedule was deleted"],
     async handle(call) {
-      await call.service.change(call.tenant, requestedSchedule(call), "delete");
+      await change(call, "delete");
       return { deleted: true };
     },
   }),
@@ -151,8 +158,8 @@ export const scheduleRoutes = [
     response: [202, requestedRunSchema, "What happened to the run"],
     async handle(call) {
       const name = requestedSchedule(call);
-      const run = await call.service.run(call.tenant, name, call.body.overlap ?? null);
-      return requestedRunResponse(run);
+      const run = () => call.service.run(call.tenant, name, call.body.overlap ?? null);
+      return requestedRunResponse(await logged(call, "run", run));
     },
   }),
   route({
@@ -163,7 +170,7 @@ export const scheduleRoutes = [
     body: backfillBody,
     example: { from: "2026-12-01T00:00:00Z", to: "2026-12-08T00:00:00Z" },
     response: [200, backfilledSchema, "The runs, up to 1,000 per request"],
-    handle: backfill,
+    handle: (call) => logged(call, "backfill", () => backfill(call)),
   }),
 ];
 
@@ -176,11 +183,20 @@ function pauseRoute(action: "pause" | "resume", summary: string) {
     body: emptyBody,
     response: [200, scheduleSchema, "The schedule"],
     async handle(call) {
-      const name = requestedSchedule(call);
-      await call.service.change(call.tenant, name, action);
+      await change(call, action);
       return scheduleJson(call, await readSchedule(call));
     },
   });
+}
+
+function change(call: ScheduleCall, action: "pause" | "resume" | "delete"): Promise<void> {
+  return logged(call, action, () =>
+    call.service.change(call.tenant, requestedSchedule(call), action),
+  );
+}
+
+function logged<Result>(call: HttpCall, action: string, run: () => Promise<Result>) {
+  return audited(call, `${action} schedule`, { schedule: requestedSchedule(call) }, run);
 }
 
 function requestedSchedule(call: HttpCall): string {

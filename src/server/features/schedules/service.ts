@@ -125,7 +125,7 @@ export class ScheduleService {
   }
 
   /** Creates or edits a schedule. Repeating the same definition changes nothing. */
-  async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
+  async set(tenant: string, schedule: NewSchedule): Promise<void> {
     const { calendar, clock, shards } = this.deps;
     const { name, spreadMs } = schedule;
     const when = await shards.inSlices(tenant, calendar.normalize(schedule.when));
@@ -141,7 +141,6 @@ export class ScheduleService {
       schedulesMax: constants.schedulesPerTenant,
     } as const;
     await this.submit(tenant, name, command, schedule.record.length + when.length);
-    return this.get(tenant, name);
   }
 
   async get(tenant: string, name: string): Promise<ScheduleView> {

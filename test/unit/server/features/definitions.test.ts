@@ -1,7 +1,10 @@
 /** Definitions on four real shards, on virtual time. */
 import { deepEqual, equal, ok } from "node:assert/strict";
-import { test } from "node:test";
+import { describe, type TestContext, test } from "node:test";
 import { present } from "../../../../src/common/base/assert.ts";
+import { QueueError } from "../../../../src/common/base/errors.ts";
+import { LimitService } from "../../../../src/server/features/limits/service.ts";
+import { ScheduleService } from "../../../../src/server/features/schedules/service.ts";
 import { Product } from "../../../spec/product/product.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -31,6 +34,7 @@ async function start() {
     return (response["definitions"] as Fields[])[0] as Fields;
   };
   return {
+    product,
     send,
     publish,
     /** Lets time pass while workers run these definitions. */
@@ -91,6 +95,78 @@ test("a deployed version needs no worker, and does not block a later rollback", 
   await publish("start", { ...v2, settings: { maxAttempts: 4 } });
   await run(40, v1);
   deepEqual(await inEffect(), [2, 4, 3600]);
+});
+
+describe("a deployment that is overtaken", () => {
+  const next = { queue: "q", settings: { maxAttempts: 3 } };
+  const nothing = [undefined, undefined];
+
+  /** Deploys `v1`, and runs `overtake` when the deployment awaits `hold`. */
+  async function overtaken(
+    intercept: (hold: () => Promise<void>) => void,
+    overtake: (api: Awaited<ReturnType<typeof start>>) => Promise<unknown>,
+  ) {
+    const api = await start();
+    const { product } = api;
+    const released = Promise.withResolvers<void>();
+    let isHeld = false;
+    intercept(async () => {
+      if (isHeld) return;
+      isHeld = true;
+      await released.promise;
+    });
+    const body = { mode: "deploy", definitions: [v1] };
+    const first = product.send({ route: "POST /definitions", params: {}, query: {}, body });
+    await product.loop.runUntil(() => isHeld);
+    await overtake(api);
+    released.resolve();
+    await product.loop.runUntil(() => first.response !== null);
+    equal(first.response?.status, 200, JSON.stringify(first.response));
+    return api.inEffect();
+  }
+
+  /** Delays the write of the schedule, which then reports `error`. */
+  const lateSchedule = (t: TestContext, error?: QueueError) => (hold: () => Promise<void>) => {
+    const { set } = ScheduleService.prototype;
+    const late: typeof set = async function (this: ScheduleService, ...args) {
+      await hold();
+      await set.apply(this, args);
+      if (error) throw error;
+    };
+    t.mock.method(ScheduleService.prototype, "set", late);
+  };
+
+  for (const { name, prototype } of [LimitService, ScheduleService]) {
+    test(`succeeds, although what it has written to the ${name} is gone`, async (t) => {
+      const service: { get(tenant: string, name: string): Promise<unknown> } = prototype;
+      const { get } = service;
+      const lateRead = (hold: () => Promise<void>) =>
+        t.mock.method(service, "get", async function (this: unknown, ...args: [string, string]) {
+          await get.apply(this, args);
+          await hold();
+          return get.apply(this, args);
+        });
+      deepEqual(await overtaken(lateRead, (api) => api.publish("deploy", next)), [3, ...nothing]);
+    });
+  }
+
+  test("removes a schedule that it has written with an unknown outcome", async (t) => {
+    const late = lateSchedule(t, new QueueError("unknown_outcome", "the leader has changed"));
+    deepEqual(await overtaken(late, (api) => api.publish("deploy", next)), [3, ...nothing]);
+  });
+
+  test("leaves nothing of a definition that has been deleted", async (t) => {
+    const left = await overtaken(lateSchedule(t), (api) => api.send("DELETE /definitions/:queue"));
+    deepEqual(left, [undefined, ...nothing]);
+  });
+
+  test("yields to a new definition whose revisions have started again", async (t) => {
+    const left = await overtaken(lateSchedule(t), async ({ send, publish }) => {
+      await send("DELETE /definitions/:queue");
+      await publish("deploy", next);
+    });
+    deepEqual(left, [3, ...nothing]);
+  });
 });
 
 test("overrides survive a deployment and are shown, while the rest follows the code", async () => {

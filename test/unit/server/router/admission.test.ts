@@ -101,7 +101,7 @@ class Node extends Shards {
     const policies = { overlap: "allow", missed: "all", missedMs: 0, maxRuns: 0 } as const;
     const when = { times: ["2200-01-01T00:00:00Z"] };
     const schedule = { name, queue, priority: 0, record, spreadMs: 0, when, ...policies };
-    return this.schedules.set("t", schedule);
+    return this.schedules.set("t", schedule).then(() => this.schedules.get("t", name));
   }
 
   /** Claims the ready tasks of a queue and completes them, or nacks them. Returns their number. */

@@ -23,8 +23,10 @@ for (const skewMs of [-10 * yearMs, 10 * yearMs]) {
     const schedule = { name: "s", queue: "q", priority: 0, record, spreadMs: 0, ...policies };
     const assertNear = (ms: number) => assert.ok(Math.abs(ms - Date.now()) <= yearMs, `${ms}`);
 
-    assertNear((await service.set("t", { ...schedule, when: { cron: "@yearly" } })).nextMs);
-    assertNear((await service.set("t", { ...schedule, when: { cron: "@monthly" } })).nextMs);
+    for (const cron of ["@yearly", "@monthly"]) {
+      await service.set("t", { ...schedule, when: { cron } });
+      assertNear((await service.get("t", "s")).nextMs);
+    }
     await service.change("t", "s", "pause");
     await service.change("t", "s", "resume");
     assertNear((await service.get("t", "s")).nextMs);

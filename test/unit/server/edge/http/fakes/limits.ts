@@ -12,9 +12,8 @@ const unused = { running: 0, used: 0, isFull: false };
 export class FakeLimits implements Pick<LimitService, keyof LimitService> {
   readonly sets = new Map<string, LimitSettings>([["api", { concurrency: 2 }]]);
 
-  async set(tenant: string, name: string, settings: LimitSettings): Promise<LimitView> {
+  async set(_tenant: string, name: string, settings: LimitSettings): Promise<void> {
     this.sets.set(name, settings);
-    return this.get(tenant, name);
   }
 
   async remove(_tenant: string, name: string): Promise<void> {

@@ -39,8 +39,14 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
   /** The schedules that were set, oldest first. */
   readonly sets: NewSchedule[] = [];
 
-  async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
+  async set(_tenant: string, schedule: NewSchedule): Promise<void> {
     this.sets.push(schedule);
+  }
+
+  async get(tenant: string, name: string): Promise<ScheduleView> {
+    const stored = this.sets.findLast((one) => one.name === name);
+    if (!stored && name === "absent") throw new QueueError("not_found", "no such schedule");
+    const schedule = stored ?? { ...nightly(), name };
     const when = finishSlices(calendar.normalize(schedule.when));
     const progress = { isPaused: false, isHeld: false, nextMs: run.atMs, runCount: 1, runs: [run] };
     return {
@@ -53,11 +59,6 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
       waitingRuns: 0,
       ...progress,
     };
-  }
-
-  get(tenant: string, name: string): Promise<ScheduleView> {
-    if (name === "absent") return Promise.reject(new QueueError("not_found", "no such schedule"));
-    return this.set(tenant, { ...nightly(), name });
   }
 
   async list(tenant: string) {
