@@ -126,6 +126,18 @@ test("a rejected request is logged, with the caller if known", async () => {
   assert.deepEqual(linesOf(anonymous.requestId), [unknown]);
 });
 
+test("a rejected request names its target, but no step or key", async () => {
+  for (const [method, path] of [
+    ["POST", "tasks/it/abandon"],
+    ["GET", "tasks/it/steps/private"],
+    ["GET", "limits/it/keys/private"],
+  ] as const) {
+    const lines = linesOf((await sendRequest(method, `/v1/${path}`)).requestId);
+    assert.equal(lines.find(({ text }) => text === "request rejected")?.["target"], "it", path);
+    assert.doesNotMatch(JSON.stringify(lines), /private/);
+  }
+});
+
 test("bytes that are not HTTP, and a CONNECT, are logged", async () => {
   for (const [bytes, code] of [
     ["NONSENSE\r\n\r\n", "invalid_argument"],
@@ -220,6 +232,33 @@ test("every admin action is logged with its caller, successful or not", async ()
     names.add(isRejected ? `${method} ${line?.["route"]}` : line?.["action"]);
   }
   assert.equal(names.size, actions.length, "each action has its own name");
+});
+
+test("changes of schedules, batches and workflows are logged with their names", async () => {
+  const period = { from: "2026-01-01T00:00:00Z", to: "2026-01-01T00:00:00Z" };
+  await sendRequest("POST", "/v1/batches", { id: "it" });
+  const { body } = await sendRequest("POST", "/v1/workflows", {
+    tasks: [{ name: "a", queue: "mail", payload: 1 }],
+  });
+  const { id } = JSON.parse(body) as { readonly id: string };
+  for (const [action, method, path, body] of [
+    ["set schedule", "PUT", "schedules/it", { queue: "mail", payload: 1, cron: "@yearly" }],
+    ["run schedule", "POST", "schedules/it/run"],
+    ["backfill schedule", "POST", "schedules/it/backfill", period],
+    ["pause schedule", "POST", "schedules/it/pause"],
+    ["resume schedule", "POST", "schedules/it/resume"],
+    ["delete schedule", "DELETE", "schedules/it"],
+    ["cancel batch", "POST", "batches/it/cancel"],
+    ["retry batch", "POST", "batches/it/retry"],
+    ["delete batch", "DELETE", "batches/it"],
+    ["cancel workflow", "POST", `workflows/${id}/cancel`],
+    ["retry workflow", "POST", `workflows/${id}/retry`],
+  ] as const) {
+    const { requestId } = await sendRequest(method, `/v1/${path}`, body);
+    const line = linesOf(requestId).find(({ text }) => text === "admin action");
+    const found = [line?.["action"], line?.["subject"], line?.[action.split(" ")[1] ?? ""]];
+    assert.deepEqual(found, [action, "ada", path.split("/")[1]]);
+  }
 });
 
 test("a stop is logged with its reason, as the last line", async () => {

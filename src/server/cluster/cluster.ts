@@ -663,7 +663,7 @@ export class ClusterMembership implements NodeReceiver {
     this.map.adopt(table, clusterId);
     // The table could not be saved, and the node is stopping.
     if (this.map.version < version) return;
-    this.deps.logger.info("joined the cluster", { from, tableVersion: version });
+    this.deps.logger.info("joined the cluster", { fromStore: from, tableVersion: version });
     this.join(version === 0 ? fileOf(table) : { clusterId, initialMembers: [], isNew: true });
   }
 

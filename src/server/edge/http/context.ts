@@ -298,10 +298,14 @@ export function errorResponseOf(context: HttpContext, call: ErrorCall, failure: 
     url: request.url,
     ...(allow === undefined ? {} : { allow }),
   });
+  // Keys, and the name of a task's step, may be derived from a payload.
+  const { id, queue, name } = (request.params ?? {}) as Partial<Record<string, string>>;
+  const target = id ?? queue ?? name;
   const fields = {
     requestId: request.id,
     method: request.method,
     route: request.routeOptions.url ?? "none",
+    ...(target && { target: target.slice(0, 256) }),
     code: error.code,
     from: unmapAddress(request.ip),
     ...(request.identity && { subject: request.identity.subject, tenant: request.identity.tenant }),

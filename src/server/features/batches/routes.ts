@@ -22,7 +22,7 @@ import {
   validateNewTask,
   waitSecondsParameter,
 } from "../../edge/http/fields.ts";
-import { inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSlices, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import {
   type HttpCall,
   JsonText,
@@ -168,9 +168,13 @@ function actionRoute(action: Exclude<BatchAction, "delete">, summary: string) {
 }
 
 function change(call: BatchCall, action: BatchAction): Promise<BatchView | null> {
-  return longPoll(call, batchConstants.batchActionMs, (wait) =>
-    call.service.change(callerOf(call), idOf(call), action, wait),
-  );
+  const batch = idOf(call);
+  const run = () =>
+    longPoll(call, batchConstants.batchActionMs, (wait) =>
+      call.service.change(callerOf(call), batch, action, wait),
+    );
+  // Producers close every batch.
+  return action === "close" ? run() : audited(call, `${action} batch`, { batch }, run);
 }
 
 function callerOf({ tenant, identity: { queues } }: HttpCall): BatchCaller {

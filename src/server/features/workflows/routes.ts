@@ -19,7 +19,7 @@ import {
   rejectDotSegment,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { inSlices, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSlices, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { checkNamedFields } from "../../edge/http/named-fields.ts";
 import {
   type HttpCall,
@@ -189,7 +189,9 @@ function actionRoute(action: "cancel" | "retry", summary: string) {
     body: emptyBody,
     response: [200, workflowSchema, "The workflow"],
     async handle(call) {
-      await call.service.change(call.tenant, pathParameter(call, "id"), action);
+      const workflow = pathParameter(call, "id");
+      const change = () => call.service.change(call.tenant, workflow, action);
+      await audited(call, `${action} workflow`, { workflow }, change);
       return workflowResponse(call, await readWorkflow(call, true));
     },
   });
