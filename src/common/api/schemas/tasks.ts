@@ -215,7 +215,9 @@ export const exceptionSchema = namedObject(
 export const attemptSchema = namedObject("Attempt", {
   number: apiField.count("Number of the attempt, or of the failed step's, starting at 1"),
   workerId: apiField.string("The worker that held the lease"),
-  startedAt: apiField.time("When the task was claimed"),
+  startedAt: apiField.time(
+    "When the task was claimed, or the step's previous attempt finished, if later",
+  ),
   finishedAt: apiField.time("When the attempt finished"),
   outcome: apiField.oneOf(
     ["completed", "failed", "nacked", "lease_expired", "canceled"],

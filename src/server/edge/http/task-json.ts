@@ -180,11 +180,14 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
     ...(progress.text !== "" && { progressText: progress.text }),
     progressAt: formatTime(progress.atMs),
   };
+  // A step can have several attempts under one lease.
+  const endBefore = (index: number, name: string) =>
+    attempts.findLast(({ step }, i) => i < index && step?.name === name)?.finishedMs ?? 0;
   const attemptHistory = attempts.map(
-    ({ number, outcome, startedMs, finishedMs, worker, error, exception, step }) => ({
+    ({ number, outcome, startedMs, finishedMs, worker, error, exception, step }, i) => ({
       number,
       workerId: worker,
-      startedAt: formatTime(startedMs),
+      startedAt: formatTime(Math.max(startedMs, step?.attempt ? endBefore(i, step.name) : 0)),
       finishedAt: formatTime(finishedMs),
       outcome,
       step: step?.name,

@@ -50,3 +50,17 @@ test("a task includes its history, and its log has a separate route", async () =
   const forCodeq = await http.get(path.replace("/v1", "/v1/codeq"));
   assert.equal(Object.hasOwn(forCodeq.body, "attemptHistory"), false);
 });
+
+test("an attempt of a step starts after its previous one, but beside that of another step", async () => {
+  const lease = { outcome: "nacked", startedMs: atMs, worker: "w1", error: "down" } as const;
+  const attempts = (["ship", "mail", "ship"] as const).map((name, i) => {
+    const number = i < 2 ? 1 : 2;
+    return { ...lease, number, finishedMs: atMs + 10 * (i + 1), step: { name, attempt: number } };
+  });
+  http.taskHistory = { progress: null, attempts, log: { dropped: 0, lines: [] } };
+  const history = (await http.get(path)).body["attemptHistory"] as { startedAt: string }[];
+  assert.deepEqual(
+    history.map(({ startedAt }) => Date.parse(startedAt) - atMs),
+    [0, 0, 10],
+  );
+});
