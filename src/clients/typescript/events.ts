@@ -57,7 +57,10 @@ export interface WorkerEvents extends ConnectionEvents {
     /** The value that the handler threw. */
     readonly error: unknown;
   };
-  /** Emitted when an attempt has failed and the task will be retried. */
+  /**
+   * Emitted when an attempt has failed and the task will be retried. A step that is retried while the
+   * worker keeps the task is logged, and causes no event.
+   */
   retried: EndEvent & {
     readonly error: unknown;
     /** Delay in ms until the task is ready again. */

@@ -1471,7 +1471,7 @@ export class StepExecution implements StepListener {
     const fields = fieldsOf({ names, name, tentative: true, coalesce: coalesce || undefined });
     const delayMs = failed ? Math.max(0, this.msUntil(failed.call)) : 0;
     this.suspendedOn = new Set(names);
-    const retry = failed && { name: failed.call.spec.name, error: failed.error, delayMs };
+    const retry = failed && { error: failed.error, delayMs };
     this.leave({ kind: "suspend", fields, retry });
   }
 

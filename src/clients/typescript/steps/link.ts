@@ -72,11 +72,7 @@ export type Departure =
       /** The members of the item. */
       readonly fields: string;
       /** The error of a step that has failed under this lease, and the ms until its next attempt. */
-      readonly retry: {
-        readonly name: string;
-        readonly error: unknown;
-        readonly delayMs: number;
-      } | null;
+      readonly retry: { readonly error: unknown; readonly delayMs: number } | null;
     }
   | { readonly kind: "cleanedUp"; readonly ending: Ending; readonly error: unknown }
   /** The task returns to its queue without using an attempt. */

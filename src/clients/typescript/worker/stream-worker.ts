@@ -18,7 +18,7 @@ import { constants } from "../../../common/base/constants/index.ts";
 import type { TimerHandle } from "../../../common/base/effects.ts";
 import { Emitter } from "../emitter.ts";
 import { asQuorumQError, describeThrown } from "../error-text.ts";
-import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
+import { errorOfAck, invalidArgument, PostponeTask, QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnOnce, warnVisibly } from "../logger.ts";
@@ -942,9 +942,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
       // Otherwise the worker that ran the handler has reported the failure.
       else if (!unwound)
         this.emit("failed", { task, error: departure.error, durationMs, failureReason });
-    } else if (departure?.kind === "suspend" && departure.retry !== null)
-      this.emit("retried", { task, durationMs, ...departure.retry });
-    else this.emit("suspended", { task, durationMs });
+    } else if (departure?.kind === "suspend" && departure.retry !== null) {
+      const name = departure.retry.error instanceof PostponeTask ? "postponed" : "retried";
+      this.emit(name, { task, durationMs, ...departure.retry });
+    } else this.emit("suspended", { task, durationMs });
   }
 
   private report(error: QuorumQError, taskId: string | undefined): void {

@@ -788,3 +788,17 @@ test("a child's error names the step, and its handle can cancel it", async (t) =
   });
   assert.deepEqual(await handle.result(), [true, 'the step "quote"']);
 });
+
+test("a postponed step is reported as postponed, and a failed one as retried", async (t) => {
+  const errors = [new PostponeTask("not yet", { delaySeconds: 60 }), new Error("down")];
+  const poll = () => (errors.length > 0 ? Promise.reject(errors.shift()) : "up");
+  const { advance, worker } = await startTask(t, ({ step }) =>
+    step.run("poll", poll, { backoffPolicy: "fixed", backoffSeconds: 60 }),
+  );
+  const seen: string[] = [];
+  for (const name of ["postponed", "retried"] as const)
+    worker.on(name, (event) => void seen.push(`${name}: ${Object.keys(event).sort()}`));
+  await advance("1h");
+  const fields = "delayMs,durationMs,error,task";
+  assert.deepEqual(seen, [`postponed: ${fields}`, `retried: ${fields}`]);
+});
