@@ -322,6 +322,12 @@ class StepTest(StepCase):
             self.failure_of(self.enqueue())
         self.assertIn("failed permanently", logs.output[0])
 
+    def test_a_result_that_cannot_be_stored_is_logged_as_a_failed_attempt(self):
+        self.work(lambda payload, context: context.step.run("ship", lambda: object()))
+        with self.assertLogs("quorumq.worker", "WARNING") as logs:
+            self.failure_of(self.enqueue())
+        self.assertIn("the step 'ship' of task", logs.output[0])
+
     def test_waits_free_the_slot_and_cost_no_attempt(self):
         def handler(payload, context):
             step = context.step

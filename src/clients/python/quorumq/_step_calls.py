@@ -453,15 +453,19 @@ class StepCalls:
                 return attempt.item(error)
             elif reason is not None or is_mistake or (link.is_stopping and is_shutdown(error)):
                 return None
-            if not isinstance(error, PostponeTask):
-                text = "the step %r of task %s of the queue %s failed in attempt %d"
-                subjects = name, link.task.id, link.task.queue, attempt.number
-                logger.warning(text, *subjects, exc_info=error)
-            return attempt.item(error)
+            return self._failed_item(attempt, error)
         try:
             return attempt.item(None, _encode(name, "result", value, schema))
         except FailTask as error:
-            return attempt.item(error)
+            return self._failed_item(attempt, error)
+
+    def _failed_item(self, attempt: StepAttempt, error: BaseException) -> Item:
+        if not isinstance(error, PostponeTask):
+            task = self.execution.link.task
+            text = "the step %r of task %s of the queue %s failed in attempt %d"
+            subjects = attempt.call.name, task.id, task.queue, attempt.number
+            logger.warning(text, *subjects, exc_info=error)
+        return attempt.item(error)
 
 
 def _checked_name(name: object) -> str:
