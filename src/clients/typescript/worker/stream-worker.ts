@@ -27,6 +27,7 @@ import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import { StepBatcher } from "../steps/batcher.ts";
 import { conclude, type HandlerOutcome } from "../steps/conclusion.ts";
 import type { Departure } from "../steps/link.ts";
+import { originOf } from "../steps/step-errors.ts";
 import { type ClientEffects, realTimers } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
 import { decodeTask, encodeSettlement, executeWithHooks } from "./extensions.ts";
@@ -796,11 +797,14 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
     const isRetryable = settlement.kind === "nack" && !settlement.postpone;
     if (!isRetryable && settlement.kind !== "fail") return;
     if (state !== "running" || this.isGraceOver) return;
-    this.logThrown(task, err, !isRetryable || isLastAttempt(task));
+    this.logThrown(task, err, !isRetryable || hasNoAttemptLeft(task, err));
   }
 
   private logThrown(task: LeasedTask["task"], err: unknown, isFinal: boolean): void {
-    const fields = { err: this.loggable(err), ...logFieldsOf(task) };
+    const { attempt, ...names } = logFieldsOf(task);
+    // A step counts its own attempts.
+    const step = originOf(err)?.name;
+    const fields = { err: this.loggable(err), ...names, ...(step ? { step } : { attempt }) };
     if (isFinal) this.logger.error(fields, `task failed: ${describeThrown(err)}`);
     else this.logger.warn(fields, `attempt failed: ${describeThrown(err)}`);
   }
@@ -924,8 +928,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
         if (finishedAs === "canceled") this.emit("canceled", { task: held.workerTask });
         else if (isPostponed) this.emit("postponed", { ...end, delayMs });
         else if (finishedAs === "failed") {
-          // Only the server knows that a step has used up its own attempts.
-          if (!isLastAttempt(held.task)) this.logThrown(held.task, outcome, true);
+          // The error of a sandbox does not show that a step has used up its own attempts.
+          if (!hasNoAttemptLeft(held.task, outcome)) this.logThrown(held.task, outcome, true);
           this.emit("failed", { ...end, failureReason: "out_of_attempts" });
         } else this.emit("retried", { ...end, delayMs });
         return;
@@ -1099,7 +1103,11 @@ function failureOf({ timeoutError }: LeasedTask, error: unknown): TaskSettlement
   return timeoutError ? settlementOfTimeout(timeoutError, error) : settlementOfError(error);
 }
 
-function logFieldsOf({ id, queue, attempts }: ReceivedTask): object {
+function hasNoAttemptLeft(task: ReceivedTask, error: unknown): boolean {
+  return isLastAttempt(task) || originOf(error)?.isOutOfAttempts === true;
+}
+
+function logFieldsOf({ id, queue, attempts }: ReceivedTask) {
   return { taskId: id, queue, attempt: attempts };
 }
 

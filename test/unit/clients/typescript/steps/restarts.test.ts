@@ -498,13 +498,17 @@ test("a step that has completed beside the failed one keeps its key", async (t) 
   assert.equal(keys.size, 1);
 });
 
-test("a task whose step has used up its attempts is logged as failed", async (t) => {
-  const errors: string[] = [];
-  const error = (_: object, text: string) => void errors.push(text);
-  const logger = { debug: succeed, info: succeed, warn: succeed, error, child: () => logger };
+test("a task whose step has used up its attempts is logged as failed, once and with the step", async (t) => {
+  const lines: string[] = [];
+  const log = ({ step, attempt }: { step?: string; attempt?: number }, text: string) =>
+    void lines.push(`${text} (${step}, ${attempt})`);
+  const logger = { debug: succeed, info: succeed, warn: log, error: log, child: () => logger };
   const charge = () => Promise.reject(new Error("down"));
   const setup = { options: { maxAttempts: 3 }, logger };
   const { advance } = await startTask(t, ({ step }) => step.run("charge", charge), setup);
   await advance("1m");
-  assert.deepEqual(errors, ["task failed: down"]);
+  assert.deepEqual(lines, [
+    ...[1, 2, 3].map((n) => `attempt ${n} of the step "charge" failed: down (charge, ${n})`),
+    "task failed: down (charge, undefined)",
+  ]);
 });
