@@ -44,10 +44,11 @@ function lines(output = server.output.stdout): Line[] {
     .map((text) => JSON.parse(text) as Line);
 }
 
-/** The lines with this request id, without their time. */
-function linesOf(requestId: string): Line[] {
+/** The lines with this request id, without their time. On a busy machine, any request may be slow. */
+function linesOf(requestId: string, includesSlow = false): Line[] {
   return lines()
     .filter((line) => line["requestId"] === requestId)
+    .filter((line) => includesSlow || line["text"] !== "slow request")
     .map(({ time: _, requestId: __, ...rest }) => rest);
 }
 
@@ -99,10 +100,7 @@ test("successful requests are not logged", async () => {
   const created = await sendRequest("POST", "/v1/tasks", { queue: "mail", payload: 1 });
   assert.equal(created.status, 202);
   assert.notEqual(created.requestId, "");
-  assert.deepEqual(
-    linesOf(created.requestId).filter((line) => line["text"] !== "slow request"),
-    [],
-  );
+  assert.deepEqual(linesOf(created.requestId), []);
 });
 
 test("a rejected request is logged, with the caller if known", async () => {
@@ -171,7 +169,7 @@ test("a slow request is logged, but a long poll is not", async () => {
   );
   const requestId = requestIdIn(response);
   await fetch(`${server.url}/livez`);
-  const [{ ms, ...line } = {}, ...more] = linesOf(requestId);
+  const [{ ms, ...line } = {}, ...more] = linesOf(requestId, true);
   assert.deepEqual(more, []);
   assert.deepEqual(line, {
     level: "info",
@@ -185,7 +183,7 @@ test("a slow request is logged, but a long poll is not", async () => {
     waitSeconds: 1,
   });
   assert.equal(waited.status, 204);
-  assert.deepEqual(linesOf(waited.requestId), []);
+  assert.deepEqual(linesOf(waited.requestId, true), []);
 });
 
 interface Operation {

@@ -98,6 +98,8 @@ test("with raft.autoJoin an unlisted node takes its share, and after its removal
   await n3.start();
   assert.match(n3.log, /fetching the placement table/);
   await hasShard();
+  // It leads its only replica before it has reconnected, and cannot be removed until then.
+  await cluster.connected();
   await removeMember(n1, "n3");
   await placedOn(n1, ["n1", "n1", "n2", "n2"]);
   await cluster.until("n3 knows", async () => /this node was removed/.test(n3.log) || null);
