@@ -123,7 +123,8 @@ class Tasks:
     def cancel(self, task_id: str, *, force: bool = False) -> Task:
         """Cancels a task; with `force`, without its cleanup.
 
-        Fails with `already_settled` if it has finished.
+        Returns the task as it is just afterwards. It can still complete if only its cleanup steps
+        are left. Fails with `already_settled` if it had finished before.
         """
         return run_blocking(_calls.cancel(self._transport, task_id, force))
 

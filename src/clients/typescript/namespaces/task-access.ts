@@ -59,6 +59,7 @@ export interface TaskAccess {
   /**
    * Cancels an unfinished task and notifies the worker that holds it, if any. A task that has begun
    * its steps first runs its cleanup, and is returned with an `ending`. `force` skips or ends that.
+   * It still completes if only cleanup steps were left, so await its result to learn the outcome.
    * @throws QuorumQError, such as already_settled or unknown_outcome
    */
   cancel(id: string, options?: types.CancelTaskRequest & CallOptions): Promise<types.TaskRecord>;
