@@ -57,12 +57,18 @@ const regressions = [
   generateTrial(86030380, true),
   // The loser of a race calls a cleanup step after the body of its round has returned.
   generateTrial(91020745),
+  // A second worker crashed while it repeated a step after the cancel, and a limiter delayed the third.
+  generateTrial(88010081, true),
+  // A limiter delayed an interrupted step until another branch had received its outcome.
+  generateTrial(930010652, true),
+  // A cleanup step that had lost a race ran again, because its round had ended without a checkpoint.
+  generateTrial(930060832),
 ];
 
 test("the programs that have found faults behave like one run without crashes", async () => {
   equal(
     hash("sha1", JSON.stringify(regressions)),
-    "e73b671b2ff0f7b5326339310b8a771f25c6c7e4",
+    "3c911e7148774a1f5448687b72dc3fbac04c2443",
     "If the generator has changed, these seeds no longer guard their fixes. Write their trials out first.",
   );
   for (const trial of regressions) await assertAgrees(await runTrial(trial));
@@ -474,4 +480,31 @@ test("a cleanup's sleep begins when the child that it has canceled has compensat
     one === slept ? { ...one, ms: one.ms + 16_000 } : one,
   );
   await rejects(checkHistory({ ...history, events }), /an outcome came late/u);
+});
+
+test("an interrupted step runs again if a replay compensates before it has the turn", async () => {
+  const loser: Node = {
+    kind: "chain",
+    nodes: [
+      { kind: "run", id: 8, maxAttempts: 3, backoffMs: 1200, fails: 1 },
+      { kind: "run", id: 9, maxAttempts: 3 },
+    ],
+  };
+  const race: Node = { kind: "race", id: 2, nodes: [{ kind: "run", id: 3 }, loser] };
+  const undo: Node = { kind: "run", id: 16, cleanup: true };
+  const saga: Node = {
+    kind: "try",
+    body: { kind: "try", body: failing(14), catch: undo, rethrows: true },
+    // Step 9 begins between the two attempts, and its worker crashes.
+    finally: { kind: "run", id: 17, maxAttempts: 3, backoffMs: 5, fails: 1, cleanup: true },
+  };
+  const programs = [{ body: { kind: "inTurn", id: 1, nodes: [race, saga] } as const }];
+  for (const at of [22, 23]) {
+    const faults = [
+      { kind: "crash after request", at: 8 },
+      { kind: "crash", at },
+      { kind: "cancel", at: at + 4, ms: 500 },
+    ] as const;
+    await assertAgrees(await runTrial({ ...calm, seed: 161345900, faults, programs }));
+  }
 });

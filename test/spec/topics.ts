@@ -469,6 +469,7 @@ function stepItem(g: Generator, task: Task, op: StepOp) {
       backoffSeconds: g.maybe(0.5, 0.1, 0.4),
       delaySeconds: g.maybe(0.2, 0, 0.3),
       postpone: g.maybe(0.1, true),
+      repeat: attempts === 0 || undefined,
     }),
     checkpoint: () => ({
       rounds: g.maybe(0.85, rounds + 1) ?? 1,

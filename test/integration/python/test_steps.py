@@ -903,6 +903,33 @@ class InterruptedStepTest(StepCase):
         with self.client.create_worker(queues=[self.queue], handler=handler):
             self.assertEqual(self.enqueue().result(DEADLINE), ["running"])
 
+    def state_of_step(self, context, name):
+        steps = self.client.tasks.steps(context.task.id).steps
+        return next((one.state for one in steps if one.name == name), None)
+
+    def test_a_step_that_follows_a_compensation_is_stored_before_it_begins(self):
+        def reserve():
+            raise FailTask("no stock")
+
+        def handler(payload, context):
+            try:
+                context.step.run("reserve", reserve)
+            except FailTask:
+                context.step.cleanup.run("refund", lambda: None)
+            return context.step.run("mail", lambda: self.state_of_step(context, "mail"))
+
+        with self.client.create_worker(queues=[self.queue], handler=handler):
+            self.assertEqual(self.enqueue().result(DEADLINE), "running")
+
+    def test_a_step_that_is_repeated_after_a_cancel_is_stored_before_it_begins(self):
+        def handler(payload, context):
+            context.step.run("charge", lambda: None)
+            return context.step.run("ship", lambda: self.state_of_step(context, "ship"))
+
+        handle = self.cancel_after_charge()
+        with self.client.create_worker(queues=[self.queue], handler=handler):
+            self.assertEqual(handle.result(DEADLINE), "running")
+
     def test_a_branch_reaches_its_step_before_another_is_canceled(self):
         async def handler(payload, context):
             async def ship():
@@ -2373,6 +2400,35 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_cleanup_step_that_outlasts_a_canceled_round_is_stored(self):
+        async def handler(payload, context):
+            began, ended, branches = asyncio.Event(), asyncio.Event(), []
+
+            async def undo():
+                began.set()
+                await ended.wait()
+
+            async def body(_, current):
+                with suppress(QuorumQError):
+                    await current.step.wait_for("never")
+                branches.append(asyncio.ensure_future(current.step.cleanup.run("undo", undo)))
+                await began.wait()
+                return current.done(None)
+
+            await context.step.loop("rounds", 0, body)
+            ended.set()
+            await asyncio.wait(branches)
+
+        def script():
+            self.suspended(handle)
+            handle.cancel()
+            self.failure_of(handle)
+
+        handle = self.enqueue()
+        self.run_with(handler, script)
+        states = {one.name: one.state for one in self.client.tasks.steps(handle.id).steps}
+        self.assertEqual(states["rounds/0/undo"], "completed")
+
     @mock.patch.object(_step_execution, "_STEPS_MAX", 2)
     def test_a_step_beyond_the_limit_fails_the_task_before_its_work(self):
         calls = []
@@ -2382,7 +2438,7 @@ class AsyncStepTest(StepCase):
 
         def script():
             self.assertIn("at most 2 steps", self.failure_of(self.enqueue()).task.error)
-            self.assertEqual(calls, ["a", "b"])
+            self.assertEqual(calls, [])
 
         self.run_with(handler, script)
 

@@ -29,7 +29,8 @@ export function defersEnd(model: Model, task: Task, cause: Cause, state: Ending[
   const keepsLease = task.state === "leased" && cause === "cancel";
   const isDue = needsCleanup(task, state) || (keepsLease && hasParent(model, task));
   if (ending ? ending.canFail && !isRepeating : !isDue) return false;
-  if (state === "failed") own.settle();
+  const isReported = ending && !ending.canFail && !own.isWorking;
+  if (state === "failed" && !isReported) own.settle();
   if (ending) ending.canFail = true;
   else task.ending = { state, failureReason: failureReason ?? undefined };
   if (!ending) own.beforeCleanup = [...own.steps];

@@ -27,6 +27,7 @@ export interface Item extends Partial<Holder>, TaskOptions, Finish {
   readonly error?: string;
   readonly delaySeconds?: number;
   readonly postpone?: boolean;
+  readonly repeat?: boolean;
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
@@ -127,7 +128,8 @@ function fail(call: ItemCall, step: TaskStep): Expected {
   add(task, step);
   Object.assign(step, { state: "retrying", error, until: undefined });
   if (!item.postpone && !refuses(task, step)) step.attempts = attempt;
-  if (refuses(task, step)) finishStep(model, step, "canceled");
+  const isSpared = item.postpone && item.repeat && stepsOf(task).isInterrupted;
+  if (refuses(task, step) && !isSpared) finishStep(model, step, "canceled");
   else if (step.attempts >= maxAttempts) finishStep(model, step, "failed");
   else step.until = model.now + backoffMs(call, attempt);
   return show(call, step);

@@ -74,6 +74,7 @@ _EXCLUSIVE_SECONDS = 30
 # A cleanup could not tell whether a `run` with a longer lead has begun, so it is stored first.
 _ANNOUNCED_LEAD_MS = 100
 _ANNOUNCEMENT = Item("fail", {"postpone": True, "delaySeconds": 0})
+_REPETITION = Item("fail", {"postpone": True, "delaySeconds": 0, "repeat": True})
 _UNSTORABLE = "has run, but its value cannot be stored"
 _COALESCED_CHILDREN = 8
 _POSTPONE_SECONDS = 5
@@ -202,6 +203,7 @@ class StepExecution:
         # Whether a cleanup step has been called beside an abandoned branch, and whether calls have
         # been made since the branches were last inspected.
         self._ends_branches = self._has_unknown_branches = False
+        self._has_compensations = False
         # Whether an earlier execution has begun a compensation that this one has called, after the
         # attempts beside it had ended.
         self._replays_compensation = False
@@ -656,6 +658,7 @@ class StepExecution:
         call.after_order = math.inf if is_unbegun else self._received_order
         if call.is_cleanup and self.follows_failure:
             call.is_compensation, call.has_turn = True, self._compensates == "turn"
+        self._has_compensations |= call.is_compensation
         self._suspect_branches(call.is_cleanup)
         self._calls[call] = None
         self._is_collecting = False
@@ -682,6 +685,7 @@ class StepExecution:
                 call.branch = "abandoned"
         if any(call.branch == "abandoned" for call in self._calls):
             # They wait for its running attempt, even if the error was not that of a step.
+            self._has_compensations = True
             for call in self._calls:
                 call.is_compensation |= call.is_cleanup and call.is_due
 
@@ -873,6 +877,9 @@ class StepExecution:
         elif first is None:
             if not is_any_ready:
                 await self._rest()
+        elif any(call.is_busy and call.is_announced for call in self._calls):
+            # An outcome could cancel the task of the step that is about to begin.
+            return
         elif not (self._waits_for_call_before(first.order) or self._waits_for_branches(first)):
             await self._deliver(first)
 
@@ -1065,7 +1072,7 @@ class StepExecution:
                 self._store(call, call.item or _refusal_of(call))
             elif self._needs_announcement(call):
                 call.is_announced = True
-                self._store(call, _ANNOUNCEMENT)
+                self._store(call, _ANNOUNCEMENT if self.log.ending is None else _REPETITION)
             else:
                 call.is_announced = False
                 attempt = StepAttempt(call, self.state, call.time_limit or self.link.time_limit)
@@ -1077,9 +1084,15 @@ class StepExecution:
         self.changed()
 
     def _needs_announcement(self, call: Call) -> bool:
-        """A cleanup step is stored first too, because a replay must not skip it."""
-        is_new = call.step is None and self.log.ending is None
-        return is_new and (call.is_cleanup or call.lead_ms > _ANNOUNCED_LEAD_MS)
+        """A cleanup step is stored first, because a replay must not skip it. So is work that a
+        replay may reach later: it follows other work, begins beside another step or a
+        compensation, or is repeated in spite of a cancel."""
+        if call.step is not None:
+            return False
+        if self.log.ending is not None:
+            return not call.is_cleanup
+        is_parallel = self._has_compensations or len(self._calls) > 1
+        return call.is_cleanup or is_parallel or call.lead_ms > _ANNOUNCED_LEAD_MS
 
     def _refuses_timeout(self, calls: list[Call]) -> bool:
         """Its timer would not survive a suspension, and a replay would not know that it fired."""
@@ -1133,9 +1146,10 @@ class StepExecution:
 
     def _on_stored(self, call: Call, step: Json) -> None:
         if call.rounds is not None:
-            self._end_round(call.name, call.rounds)
             # After a refusal the server keeps the round's steps.
-            if call.is_cleanup or not self.was_refused:
+            is_dropped = call.is_cleanup or not self.was_refused
+            self._end_round(call.name, call.rounds, is_dropped)
+            if is_dropped:
                 self.log.drop(round_prefix(call.name, call.rounds - 1))
         self.log.merge({**step, "cleanup": True} if call.is_cleanup else step)
         self._learn(call)
@@ -1143,10 +1157,12 @@ class StepExecution:
         if step["state"] == "retrying" and call.failure is not None:
             self._failed = call
 
-    def _end_round(self, loop: str, rounds: int) -> None:
+    def _end_round(self, loop: str, rounds: int, is_dropped: bool) -> None:
         prefix = round_prefix(loop, rounds - 1)
         for call in [one for one in self._calls if one.name.startswith(prefix)]:
-            self._reject(call, ended_round(call.name))
+            # If the round's steps stay, a replay would repeat a cleanup step without an outcome.
+            if is_dropped or not (call.is_busy and call.is_cleanup):
+                self._reject(call, ended_round(call.name))
         kept = {name: one for name, one in self.rounds.items() if not name.startswith(prefix)}
         self.rounds = kept | {loop: rounds}
 

@@ -954,7 +954,8 @@ export class StepExecution implements StepListener {
   /**
    * Runs or begins a step, and stores that.
    * @param isLate - whether it follows work outside steps. A cleanup could not tell whether such a `run`
-   * has begun, so it is stored first. So is a cleanup step, which a replay must not skip.
+   * has begun, so it is stored first. So is a cleanup step, which a replay must not skip, and work that a
+   * replay may reach later: it begins beside another step or a compensation, or in spite of a cancel.
    */
   private async begin(call: Call, isLate: boolean): Promise<void> {
     const { spec } = call;
@@ -964,8 +965,11 @@ export class StepExecution implements StepListener {
     if (isRefused && this.wasRefused && kind !== "loop") this.reportRefusal(name);
     try {
       if (call.step === undefined) this.checkCapacity(call);
-      const isAnnounced = (isLate || spec.isCleanup) && kind === "run" && !isAbandoned;
-      if (isAnnounced && !call.step && this.log.ending === null) {
+      const mayBeMissed =
+        this.log.ending === null
+          ? isLate || spec.isCleanup || this.hasCompensations || this.calls.size > 1
+          : !isRefused && !spec.isCleanup;
+      if (mayBeMissed && kind === "run" && !isAbandoned && !call.step) {
         const stored = await this.announce(call);
         if (stored === undefined || this.isInterrupted) return;
         isRefused = stored.state === "canceled";
@@ -1010,9 +1014,10 @@ export class StepExecution implements StepListener {
 
   /** Stores a `run` before its first attempt. That is not resent under another lease, which may find it begun. */
   private async announce({ fields }: Call): Promise<StoredStep | undefined> {
-    const { link } = this;
+    const { link, log } = this;
+    const repeat = log.ending === null ? "" : ',"repeat":true';
     try {
-      return this.onResponse(await link.send("fail", fields + announcement)).step;
+      return this.onResponse(await link.send("fail", fields + announcement + repeat)).step;
     } catch (error) {
       if (this.onError(link, error, fields)) throw this.revocation ?? this.violation;
       return undefined;
@@ -1023,7 +1028,7 @@ export class StepExecution implements StepListener {
   private checkCapacity({ spec }: Call): void {
     const stepsMax = constants.stepsPerTask + (spec.isCleanup ? constants.cleanupSteps : 0);
     if (this.log.size + this.calls.size <= stepsMax) return;
-    const running = [...this.calls].filter((call) => call.step === undefined && call.isBusy);
+    const running = [...this.calls].filter((call) => call.isBusy && !this.log.get(call.spec.name));
     if (this.log.size + running.length <= stepsMax) return;
     const rule = `a task has at most ${constants.stepsPerTask} steps; use step.loop or child tasks`;
     throw this.fail(`the step "${spec.name}" cannot be stored: ${rule}`);
@@ -1049,7 +1054,9 @@ export class StepExecution implements StepListener {
 
   private endRound(loop: string, rounds: number, isStored: boolean): void {
     const prefix = roundPrefix(loop, rounds - 1);
-    this.forget((call) => call.spec.name.startsWith(prefix));
+    // If the round's steps stay, a replay would repeat a cleanup step whose outcome is not stored.
+    const mayEnd = ({ isBusy, spec }: Call) => !isStored && isBusy && spec.isCleanup;
+    this.forget((call) => call.spec.name.startsWith(prefix) && !mayEnd(call));
     this.dropBranches(prefix);
     for (const name of this.rounds.keys()) if (name.startsWith(prefix)) this.exitLoop(name);
     this.rounds.set(loop, rounds);

@@ -32,6 +32,8 @@ export const changeFlags = {
   /** finish. These also share their bits. */
   hasBranches: 32,
   hasRunningSteps: 64,
+  /** fail */
+  repeats: 32,
   /** invoke, wait_batch: the token may not read the batch. */
   isBatchHidden: 128,
 } as const;

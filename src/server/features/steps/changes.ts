@@ -209,10 +209,13 @@ function fail(steps: TaskSteps, change: StepChange, step: StepEntry): StepEntry 
   const retry = change.retry as StepRetry;
   const maxAttempts = retry.maxAttempts ?? block.get(col.MAX_ATTEMPTS, offset);
   const failure = steps.hasCapacity(value.length - step.valueBytes) ? value : errorTooLarge;
+  // The worker is about to repeat a step that an earlier one may have begun.
+  const isSpared =
+    retry.postpones && change.flags & changeFlags.repeats && steps.flags & stepFlags.isInterrupted;
   return store(steps, step, failure, (stored) => {
     stored.startedMs ||= Math.max(timeMs - amount, 1);
     stored.dueMs = 0;
-    if (steps.refuses(stored.flags)) return steps.finish(stored, entryState.canceled);
+    if (steps.refuses(stored.flags) && !isSpared) return steps.finish(stored, entryState.canceled);
     if (!retry.postpones) {
       stored.count = attempt;
       const outcome = attempt < maxAttempts ? "nacked" : "failed";

@@ -90,8 +90,7 @@ export function createStepHooks(state: State): Attachments {
     },
     beginCleanup(block, offset, to, reason) {
       const own = stepFlagsOf(block, offset);
-      // A task without attempts cannot repeat an interrupted step.
-      const flags = to === taskState.failed ? own & ~unsettledFlags : own;
+      const flags = to === taskState.failed ? withoutAttempts(own) : own;
       if (flags & endingFlags)
         return setStepColumns(state, block, offset, flags | stepFlags.isCleaningUp);
       const ending = to === taskState.canceled ? stepFlags.endsCanceled : stepFlags.endsFailed;
@@ -126,6 +125,16 @@ export function createStepHooks(state: State): Attachments {
       return seq === 0 ? null : { key: stepDirectoryKey(seq), seq };
     },
   };
+}
+
+/**
+ * A task without attempts cannot repeat an interrupted step. It still can if its handler has ended in an
+ * orderly way between a cancel and the first attempt of the cleanup.
+ */
+function withoutAttempts(flags: number): number {
+  const { isWorking, isCleaningUp } = stepFlags;
+  const mayRepeat = (flags & endingFlags) !== 0 && (flags & (isWorking | isCleaningUp)) === 0;
+  return mayRepeat ? flags : flags & ~unsettledFlags;
 }
 
 function deleteSteps(state: State, block: TaskBlock, offset: number, runsAgain: boolean): void {

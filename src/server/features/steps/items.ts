@@ -62,6 +62,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
     "errorData",
     "delaySeconds",
     "postpone",
+    "repeat",
   ]),
   sleep: new Set([...beginning, "durationSeconds", "until"]),
   wait: new Set([...beginning, "signal", "timeoutSeconds"]),
@@ -157,6 +158,7 @@ function flagsOf(item: Item): number {
     (item.discard ? changeFlags.discards : 0) |
     (item.tentative ? changeFlags.isTentative : 0) |
     (item.coalesce ? changeFlags.coalesces : 0) |
+    (item.repeat ? changeFlags.repeats : 0) |
     (item.hasSteps ? changeFlags.hasSteps : 0) |
     (item.hasBranches ? changeFlags.hasBranches : 0) |
     (item.hasRunningSteps ? changeFlags.hasRunningSteps : 0) |

@@ -86,6 +86,9 @@ export const stepItemBody = strictObject(
     ),
     delaySeconds: Optional(apiField.number("For fail: replaces the backoff", seconds)),
     postpone: Optional(boolean("For fail: whether the attempt does not count")),
+    repeat: Optional(
+      boolean("For fail with postpone: whether a cancel spares the step if one was interrupted"),
+    ),
     durationSeconds: Optional(apiField.number("For sleep: seconds until it ends", seconds)),
     until: Optional(apiField.timeInput("For sleep: when it ends")),
     signal: Optional(stepNameField("For wait: name of the signal; default: the step's name")),

@@ -79,7 +79,8 @@ export class TaskSteps extends StepDirectory {
   begin(entry: StepEntry, value: Buffer | null = null): StepEntry {
     entry.startedMs ||= this.state.counters.timeMs;
     if (entry.state === entryState.waiting && entry.kind !== entryKind.loop) {
-      if (this.refuses(entry.flags)) {
+      // A `run` is refused by its item.
+      if (entry.kind !== entryKind.run && this.refuses(entry.flags)) {
         // It has not begun, so its time must not run until a retry.
         entry.dueMs = 0;
         this.finish(entry, entryState.canceled);

@@ -440,7 +440,8 @@ test("an attempt that was interrupted beside a cleanup's wait runs again", async
   const { advance } = await startTask(t, handler, {
     async intercept(items, forward) {
       const has = (name: string) => items.some((item) => item.name === name);
-      if (executions === 1 && has("charge")) return itemError(items, "lease_lost");
+      const savesCharge = items.some(({ op, name }) => op === "save" && name === "charge");
+      if (executions === 1 && savesCharge) return itemError(items, "lease_lost");
       return forward().finally(() => has("settle") && waiting.open());
     },
   });

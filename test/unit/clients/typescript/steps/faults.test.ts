@@ -130,8 +130,13 @@ test("a stopping worker stores the step that is running, and starts no other", a
 
 test("a child that exceeds a quota postpones its parent, after the running steps", async (t) => {
   let [isFull, calls] = [true, 0];
-  const intercept: Setup["intercept"] = async (items, forward) =>
-    isFull && items[0]?.op === "invoke" ? itemError(items, "rate_limited") : forward();
+  const intercept: Setup["intercept"] = async (items, forward) => {
+    if (!isFull || items.at(-1)?.op !== "invoke") return forward();
+    const { results = [] } =
+      items.length > 1 ? JSON.parse((await forward(items.slice(0, -1))).text) : {};
+    results.push({ code: "rate_limited", error: "rate_limited" });
+    return { status: 200, headers: {}, text: JSON.stringify({ results }) };
+  };
   const handler = async ({ step }: HandlerContext) => {
     const slow = step.run("slow", () => realWork().then(() => ++calls));
     await Promise.all([slow, step.invoke("a", 1)]).catch(() => step.run("undo", () => ++calls));
@@ -158,4 +163,38 @@ test("a task is postponed while the cluster responds with upgrading", async (t) 
   isUpgrading = false;
   await advance(20);
   assert.equal(await handle.result(), 1);
+});
+
+test("a step that is called after a cancel does not run because another was interrupted", async (t) => {
+  let [executions, invoices] = [0, 0];
+  const intercept: Setup["intercept"] = async (items, forward) =>
+    executions === 1 && items[0]?.op === "fail" ? itemError(items, "lease_lost") : forward();
+  const handler = async ({ step, client, task }: HandlerContext) => {
+    executions++;
+    const decline = () => Promise.reject(new Error("declined"));
+    await step.run("card", decline, { maxAttempts: 1 }).catch(async () => {
+      await client.tasks.cancel(task.id);
+      await realWork();
+      await step.run("invoice", () => ++invoices);
+    });
+  };
+  const { advance, handle } = await startTask(t, handler, { intercept });
+  await advance(400);
+  assert.deepEqual([(await handle.get()).state, invoices], ["canceled", 0]);
+});
+
+test("running steps that are stored count once towards a task's maximum", async (t) => {
+  const last = gate();
+  const handler = async ({ step }: HandlerContext) => {
+    const running = Array.from({ length: 520 }, (_, i) => step.run(`r${i}`, () => last.opened));
+    const other = async () => {
+      // The outcome of a step beside a wait causes a load.
+      await Promise.race([step.waitFor("never"), step.run("first", realWork)]);
+      await step.run("last", last.open).finally(last.open);
+    };
+    await Promise.all([...running, other()]);
+  };
+  const { drain, handle } = await startTask(t, handler);
+  await drain();
+  assert.equal((await handle.get()).state, "completed");
 });
