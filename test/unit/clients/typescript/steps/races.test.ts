@@ -202,13 +202,15 @@ test("a wait that loses to an async function leaves its signal to a later one", 
 
 test("a race has the same winner if a replay needs longer to reach it", async (t) => {
   const winners: string[] = [];
+  const decided = gate();
   const { advance, handle } = await startTask(t, async ({ step }) => {
     await step.run("first", () => 1);
     // Like a cache that is warm only in the first process.
     const cached = winners.length === 0 ? Promise.resolve() : realWork();
-    const slow = step.run("slow", () => realWork().then(() => "slow"));
+    const slow = step.run("slow", () => decided.opened.then(() => "slow"));
     const fast = cached.then(() => step.run("fast", () => "fast"));
     winners.push(await Promise.race([slow, fast]));
+    decided.open();
     await slow;
     await step.sleep("replay", "1s");
   });
