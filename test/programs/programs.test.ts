@@ -505,6 +505,7 @@ test("an interrupted step runs again if a replay compensates before it has the t
       { kind: "crash", at },
       { kind: "cancel", at: at + 4, ms: 500 },
     ] as const;
-    await assertAgrees(await runTrial({ ...calm, seed: 161345900, faults, programs }));
+    for (const shards of [1, 4])
+      await assertAgrees(await runTrial({ ...calm, seed: 161345900, shards, faults, programs }));
   }
 });

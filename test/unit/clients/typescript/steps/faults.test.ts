@@ -198,3 +198,16 @@ test("running steps that are stored count once towards a task's maximum", async 
   await drain();
   assert.equal((await handle.get()).state, "completed");
 });
+
+test("a step that follows a compensation is stored before it begins", async (t) => {
+  const { drain, requests } = await startTask(t, async ({ step }) => {
+    const decline = () => Promise.reject(new Error("declined"));
+    await step
+      .run("card", decline, { maxAttempts: 1 })
+      .catch(() => step.cleanup.run("refund", () => 1));
+    await step.run("mail", () => 1);
+  });
+  await drain();
+  const operations = requests.flat().flatMap(({ name, op }) => (name === "mail" ? op : []));
+  assert.deepEqual(operations, ["fail", "save"]);
+});
