@@ -92,12 +92,15 @@ export function marginsOf(table: PlacementTable, survey: Survey, stopped: Voters
     for (const replica of node.replicas) replicas[replica.shard]?.push({ ...replica, node });
   }
   const expectedNodes = Math.max(0, ...survey.map((node) => node.expectedNodes));
+  const responding = new Set(survey.map(({ storeId }) => storeId));
+  const silent = [...domains.keys()].filter((id) => !responding.has(id));
+  const down = [...stopped, ...silent];
   return {
     intended: intendedMargin(table, expectedNodes),
     shards: table.shards.map((assignment, shard) =>
-      shardMargin(assignment, replicas[shard] ?? [], stopped, (id) => domains.get(id) ?? id),
+      shardMargin(assignment, replicas[shard] ?? [], down, (id) => domains.get(id) ?? id),
     ),
-    responding: new Set(survey.map(({ storeId }) => storeId)),
+    responding,
     isOutdated: survey.some(({ tableVersion }) => tableVersion > table.version),
   };
 }
@@ -135,7 +138,7 @@ function shardMargin(
   const quorums = counted.flatMap((replica) => replica.quorums);
   const voters = [...new Set(leader.quorums.flat())];
 
-  // The leader promotes only members that are up, and stays a voter until it has a successor.
+  // The leader may promote a member that has just stopped, and stays a voter until it has a successor.
   const upNext = [...up, ...without(assignment.voters, [...voters, ...stopped])];
   const withLeader = [...new Set([...assignment.voters, leader.node.storeId])];
   // The table is read after the survey, so it may also show a move that has finished meanwhile.

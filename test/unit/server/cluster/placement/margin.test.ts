@@ -117,6 +117,12 @@ test("a node must not stop if a move that has finished during the survey depends
   assert.equal(mayStop, "34");
 });
 
+test("the target of a move does not count unless it responds", () => {
+  const table = tableOf("----", 3, "123", { leaving: ids("4"), isMoving: true });
+  assert.equal(verdictOf(table, surveyOf("1234", ["124"]))[1], "1234");
+  assert.equal(verdictOf(table, surveyOf("124", ["124"]))[1], "34");
+});
+
 const measure = (table: PlacementTable, survey: readonly SurveyedNode[]) => {
   return { table, survey, margins: marginsOf(table, survey) };
 };
