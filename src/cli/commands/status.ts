@@ -17,7 +17,11 @@ import {
   leaderViews,
   type NodeView,
 } from "../../common/base/cluster-problems.ts";
-import { isAboutMargins } from "../../common/base/health-warning.ts";
+import {
+  type HealthWarning,
+  isAboutMargins,
+  isQueueWarning,
+} from "../../common/base/health-warning.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
@@ -50,7 +54,7 @@ export async function runStatus(session: CliSession): Promise<number> {
         ...cuts.problems,
         ...findDownNodes(nodes, cuts.nodes),
         ...marginProblemsOf(placement),
-        ...warnings,
+        ...textsOf(warnings.filter((warning) => !isQueueWarning(warning))),
         ...differing,
       ];
   // An election may have ended between the queries, but the output shows these groups.
@@ -58,7 +62,8 @@ export async function runStatus(session: CliSession): Promise<number> {
   if (problems.length === 0 && leaderless.length > 0)
     problems.push(`${leaderless.length} of ${groups.length} shards have no leader`);
   const level = featureLevelOf(groups);
-  const queueProblems = work?.problems.filter((problem) => !problems.includes(problem)) ?? [];
+  const queueWarnings = textsOf(warnings.filter(isQueueWarning));
+  const queueProblems = [...new Set([...queueWarnings, ...(work?.problems ?? [])])];
   const verdict = `nothing is wrong${queueProblems.length === 0 ? "" : " with the nodes"}`;
   const value = {
     ok: problems.length === 0,
@@ -98,6 +103,8 @@ export async function runStatus(session: CliSession): Promise<number> {
   ]);
   return problems.length === 0 ? cliExitCodes.ok : cliExitCodes.failed;
 }
+
+const textsOf = (warnings: readonly HealthWarning[]) => warnings.map(({ text }) => text);
 
 function marginProblemsOf(placement: PlacementRecord | undefined): readonly string[] {
   if (!placement)
@@ -145,7 +152,7 @@ interface ClusterReport extends RaftStatusRecord {
   /** Each responding node's view of the others. */
   readonly views: readonly NodeView<ClusterNodeRecord>[];
   /** The nodes' health warnings, each with a remedy. */
-  readonly warnings: readonly string[];
+  readonly warnings: readonly HealthWarning[];
 }
 
 interface NodeClient {
@@ -225,13 +232,13 @@ async function notReadyReason(session: CliSession, { client }: NodeClient): Prom
 }
 
 /** Collects the health warnings of all nodes, without duplicates. */
-async function collectWarnings(clients: readonly Client[]): Promise<readonly string[]> {
+async function collectWarnings(clients: readonly Client[]): Promise<readonly HealthWarning[]> {
   const healths = await settled(clients.map((client) => client.cluster.getHealth()));
-  const found = new Map<string, string>();
+  const found = new Map<string, HealthWarning>();
   for (const { warnings } of healths) {
     // The placement has a newer measurement of the margins.
     const others = warnings.filter((warning) => !isAboutMargins(warning));
-    for (const { kind, about, text } of others) found.set(`${kind} ${about}`, text);
+    for (const warning of others) found.set(`${warning.kind} ${warning.about}`, warning);
   }
   return [...found.values()];
 }

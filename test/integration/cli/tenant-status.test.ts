@@ -32,7 +32,7 @@ test("a tenant's admin sees the problems of its own queues, and no others", asyn
   assert.equal(set.status, 200);
   const { code, stdout } = await runCli(["status"], { env });
   assert.match(stdout, /queue mail: no limit is named absent/u);
-  assert.equal(code, 1);
+  assert.equal(code, 0, "the problem of a queue does not make the cluster unhealthy");
   for (const token of [...entries.slice(1).map((entry) => entry.token), "unknown"]) {
     const health = await fetch(`${url}/health`, { headers: { authorization: `Bearer ${token}` } });
     assert.equal(health.status, 200);
