@@ -71,7 +71,7 @@ export function withFailedCleanup(error: QueueError, steps: readonly StepEntry[]
   if (failed.length === 0) return error;
   return new QueueError(
     error.code,
-    `the cleanup has failed in ${listed(failed)}: unless a later step has replaced a failed one or undone the work, ` +
+    `the cleanup has failed in ${listed(failed)}: unless a later step or a hook has replaced a failed one or undone the work, ` +
       "retry from it (fromStep, --from-step)",
   );
 }
@@ -201,7 +201,7 @@ export function checkDropping(steps: TaskSteps, dropped: readonly StepEntry[]): 
     );
   if (owed)
     return refusal(
-      `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step has replaced it or undone the work; force drops it`,
+      `the cleanup step ${quoted(owed)} has failed: retry ${isOpenFailure(owed) ? "without fromStep" : "from that step"} to finish it, unless a later step or a hook has replaced it or undone the work; force drops it`,
     );
   if (isCleanup(first) && flags & endingFlags) return nothingToRepeat;
   if (!mayCompensate(steps, dropped)) return null;

@@ -3,7 +3,7 @@
  * task, and an operator who follows the errors finishes it: each undo takes effect once, and nothing ships.
  */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { type TestContext, test } from "node:test";
 import {
   defineTask,
   FailTask,
@@ -445,9 +445,75 @@ test("no refusal advises the retry of a shipment that was refunded", async (t) =
   await advance("1m");
   const retry = (flags: object) => client.tasks.retry(handle.id, flags);
   for (const flags of [{}, { fromStep: "charge", compensated: true }])
-    await assert.rejects(retry(flags), /unless a later step has .* or undone the work/u);
+    await assert.rejects(retry(flags), /unless a later step .* or undone the work/u);
   await assert.rejects(
     retry({ fromStep: "ship" }),
     /"refund": if that has undone the work .* do not retry, which could ship a refunded order/u,
   );
+});
+
+/** Starts an order whose shipment cannot be undone, and fails until `repair` is called. */
+async function failShipment(t: TestContext, hook: Hook, wrapsError = false) {
+  const effects: string[] = [];
+  const call = (name: string) => () => void effects.push(name);
+  let isDown = true;
+  const handler = async ({ step }: HandlerContext) => {
+    await step.run("coupon", fail).catch(succeed);
+    await step.run("charge", call("charge"));
+    await step.cleanup
+      .run("ship", () => (isDown ? fail() : call("ship")()))
+      .catch((error) => Promise.reject(wrapsError ? new FailTask("not shipped") : error));
+    await step.run("mail", call("mail"));
+  };
+  const onFailure = (_: unknown, { step }: HandlerContext) => hook(step, call);
+  const started = await startTask(t, handler, { config: { onFailure } });
+  await started.advance("1m");
+  isDown = false;
+  return { ...started, effects };
+}
+
+type Hook = (step: Step, call: (name: string) => () => void) => unknown;
+
+for (const [name, hook] of Object.entries<Hook>({
+  "in a step": (step, call) => step.run("refund", call("refund")),
+  "without a step": (_, call) => call("refund")(),
+})) {
+  for (const wrapsError of [false, true]) {
+    test(`no retry ships what onFailure has refunded ${name} (own error: ${wrapsError})`, async (t) => {
+      const { handle, advance, client, effects } = await failShipment(t, hook, wrapsError);
+      await assert.rejects(client.tasks.retry(handle.id), /"ship": unless a later step or a hook/u);
+      await assert.rejects(client.tasks.retry(handle.id, { fromStep: "ship" }), {
+        field: "repeat",
+      });
+      await client.queues.retry("job");
+      await advance("1m");
+      assert.deepEqual([(await handle.get()).state, effects], ["failed", ["charge", "refund"]]);
+    });
+  }
+}
+
+test("force completes a shipment whose failure onFailure has only reported", async (t) => {
+  const { handle, advance, client, effects } = await failShipment(t, (_, call) => call("alert")());
+  await client.tasks.retry(handle.id, { force: true });
+  await advance("1m");
+  await handle.result();
+  assert.deepEqual(effects, ["charge", "alert", "ship", "mail"]);
+});
+
+test("a refund whose failure onFailure has reported needs only a plain retry", async (t) => {
+  const effects: string[] = [];
+  const refund = () => (effects.includes("alert") ? effects.push("refund") : fail());
+  const handler = ({ step }: HandlerContext) =>
+    Promise.all([step.run("book", fail), step.run("charge", succeed)]).catch(async (error) => {
+      await step.cleanup.run("unbook", succeed);
+      await step.cleanup.run("refund", refund);
+      throw error;
+    });
+  const onFailure = (_: unknown, { step }: HandlerContext) =>
+    step.run("alert", () => effects.push("alert"));
+  const { advance, client } = await startTask(t, handler, { config: { onFailure } });
+  await advance("1m");
+  await client.queues.retry("job");
+  await advance("1m");
+  assert.deepEqual(effects, ["alert", "refund"]);
 });
