@@ -433,7 +433,7 @@ test("a retry of its cleanup does not complete a task whose hook has refunded", 
   );
   await advance("1m");
   repair();
-  await client.tasks.retry(handle.id);
+  await client.tasks.retry(handle.id, { fromStep: "unlock", repeat: true });
   await advance("1m");
   assert.deepEqual([(await handle.get()).state, ...effects], ["failed", "refund", "unlock"]);
 });
