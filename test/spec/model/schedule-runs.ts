@@ -102,9 +102,17 @@ export class Schedule {
     if (overlap === "allow") return true;
     this.findCompleted();
     if (overlap !== "cancel") return this.unfinished().length === 0;
-    for (const task of this.unfinished()) cancel(this.model, task);
+    for (const task of this.unfinished()) {
+      if (this.mayBeDone.get(task) && !this.isCanceled(task)) this.done.add(task);
+      else cancel(this.model, task);
+    }
     return true;
   }
+
+  private readonly isCanceled = (task: Task) => {
+    const shown = this.model.shown(task);
+    return shown?.state === "canceled" || shown?.ending;
+  };
 
   /** Overlap is checked when a run falls due or is requested, and again when it starts. */
   private findCompleted(): void {
@@ -193,10 +201,7 @@ export class Schedule {
     }
     if (!this.isHeld || overlap === "allow" || overlap === "skip") return true;
     if (overlap === "wait") return this.notices(at);
-    const isCanceled = (task: Task) => {
-      const shown = this.model.shown(task);
-      return shown?.state === "canceled" || shown?.ending;
-    };
+    const { isCanceled } = this;
     if (this.unfinished().some((task) => this.isEnding(task))) {
       this.freeSince = null;
       // A task that was retried meanwhile is canceled again, now or when the run starts.
