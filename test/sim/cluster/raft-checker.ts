@@ -281,8 +281,9 @@ class Group {
   private isOnDisks({ voters, votersOutgoing }: ConfState, log: RaftLog): boolean {
     const holds = (id: StoreId) => {
       const node = this.nodes.find(({ storeId }) => storeId === id);
-      // A store that is lost, or whose process is down, may have had the entry.
-      return !node || isStored(node, this.shard, log.committed, log.term(log.committed));
+      // A store that is lost or damaged, or whose process is down, may have had the entry.
+      if (!node || node.isCorrupt) return true;
+      return isStored(node, this.shard, log.committed, log.term(log.committed));
     };
     return [voters, votersOutgoing].every(
       (half) => half.length === 0 || half.filter(holds).length > half.length / 2,

@@ -90,7 +90,7 @@ export class SimNode {
   /** Whether the node is started with `--rejoin`. */
   rejoins = false;
   /** Whether the store is corrupt, which the next startup must detect. */
-  private isCorrupt = false;
+  isCorrupt = false;
   private running: Running | null = null;
   proc: ProcessTime;
   private transport: SimTransport | null = null;
