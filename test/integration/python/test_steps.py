@@ -1363,7 +1363,12 @@ class AsyncStepTest(StepCase):
                 handle.cancel() if state == "canceled" else handle.signal("packed")
                 self.assertIn('"refund" has failed', str(self.failure_of(handle)))
                 down.remove("refund")
-                self.client.tasks.retry(handle.id)
+                if state == "canceled":
+                    self.client.tasks.retry(handle.id)
+                else:
+                    with self.assertRaisesRegex(QuorumQError, "a later step or a hook"):
+                        self.client.tasks.retry(handle.id)
+                    self.client.tasks.retry(handle.id, from_step="refund", repeat=True)
                 self.assertEqual(self.failure_of(handle).state, state)
                 self.assertEqual(effects, last)
 
@@ -1383,6 +1388,24 @@ class AsyncStepTest(StepCase):
             self.assertEqual(effects, ["unlock", "alert", "refund"])
 
         self.run_with(handler, script, on_cancel=hook, on_failure=hook)
+
+    def test_no_retry_ships_what_the_failure_hook_has_refunded(self):
+        effects = []
+
+        async def handler(_, context):
+            await context.step.run("charge", lambda: effects.append("charge"))
+            await context.step.cleanup.run("ship", lambda: throw(FailTask("down")))
+
+        async def refund(*_):
+            effects.append("refund")
+
+        def script():
+            self.failure_of(handle := self.enqueue())
+            self.assertEqual(effects, ["charge", "refund"])
+            with self.assertRaisesRegex(QuorumQError, "a later step or a hook"):
+                self.client.tasks.retry(handle.id)
+
+        self.run_with(handler, script, on_failure=refund)
 
     def test_a_refund_follows_a_running_charge_and_nothing_ships(self):
         effects = []

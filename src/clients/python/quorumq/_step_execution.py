@@ -579,6 +579,12 @@ class StepExecution:
     async def begin_hook(self) -> None:
         """Lets a cleanup hook use the execution."""
         await self.until(lambda: not self._attempts and self._changes == 0)
+        # A hook may refund an order whose shipment has failed, so no cleanup step stays owed.
+        self._unconfirmed += [
+            name
+            for name, step in self.log.steps.items()
+            if step.get("cleanup") and step["state"] == "failed" and name not in self._unconfirmed
+        ]
         await self.confirm_ending()
         for call in list(self._calls):
             self._reject(call, asyncio.CancelledError("the handler has ended"))

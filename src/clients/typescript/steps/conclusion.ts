@@ -246,7 +246,7 @@ async function runHook(execution: StepExecution, ending: Ending) {
   const { hooks } = execution;
   const hook = ending.state === "canceled" ? hooks?.onCancel : hooks?.onFailure;
   if (hook === undefined) return { hasThrown: false, value: undefined };
-  await execution.confirm();
+  await execution.confirmForHook();
   execution.violation = null;
   execution.reopen();
   const controller = new AbortController();

@@ -1176,6 +1176,12 @@ export class StepExecution implements StepListener {
     this.isEndingConfirmed ||= isEnding;
   }
 
+  /** A hook may refund an order whose shipment has failed in a cleanup step, so no such step stays owed. */
+  confirmForHook(): Promise<void> {
+    this.unconfirmed = [...new Set([...this.unconfirmed, ...this.log.failedCleanups])];
+    return this.confirm();
+  }
+
   /** This and `deliverAtOnce` spare a handler that does one thing at a time the turns of `advance`. */
   private startAtOnce(call: Call): boolean {
     if (!this.isUsual || this.hasUnknownBranches || !call.isDue) return false;

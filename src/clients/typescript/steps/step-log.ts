@@ -63,6 +63,11 @@ export class StepLog {
     return this.some(({ cleanup }) => !cleanup);
   }
 
+  get failedCleanups(): string[] {
+    const steps = [...this.steps.values()];
+    return steps.flatMap(({ name, cleanup, state }) => (cleanup && state === "failed" ? name : []));
+  }
+
   hasStepsIn(loop: string, round: number): boolean {
     const prefix = roundPrefix(loop, round);
     return this.some(({ name }) => name.startsWith(prefix));

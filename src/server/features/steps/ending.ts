@@ -53,29 +53,14 @@ import { hasCompensated, hasCreator, sendToChild } from "./watchers.ts";
 const isFailure = (state: number) => state === entryState.failed || state === entryState.canceled;
 const isFailureAt: EntryTest = (row, at) => isFailure(stateOf(row, at));
 
-/** Returns whether a step is known to be a compensation: no work has begun between a failure and it. */
-function followsFailure(work: readonly StepEntry[], { sequence }: StepEntry): boolean {
-  const lastBegun = Math.max(...work.map((step) => (step.sequence < sequence ? step.sequence : 0)));
-  return work.some(
-    ({ state, finishOrder }) =>
-      isFailure(state) && finishOrder >= lastBegun && finishOrder < sequence,
-  );
-}
-
 /**
  * Makes failures final, because the handler is about to act on them. In a cleanup, this includes the
- * reason for the cleanup, and all failures that led to it. Of those, only a compensation stays owed: another
- * cleanup step may be a shipment, which a hook is about to refund.
+ * reason for the cleanup, and all failures that led to it.
  */
 export function confirm(steps: TaskSteps, change: StepChange): QueueError | null {
   const names = namesIn(change);
   const failures = steps.select(isFailureAt).filter(({ name }) => names.has(name));
   if (failures.length < names.size) return stepsHaveChanged;
-  if (steps.flags & endingFlags && !(steps.flags & stepFlags.isEndConfirmed)) {
-    const owed = steps.select(isOwedAt);
-    const work = owed.length > 0 ? steps.select(isWorkAt) : [];
-    for (const step of owed) if (!followsFailure(work, step)) names.add(step.name);
-  }
   // A retry can now continue the cleanup, whatever the handler has decided before.
   if (steps.flags & endingFlags)
     steps.flags = (steps.flags | stepFlags.isEndConfirmed) & ~stepFlags.isDecided;

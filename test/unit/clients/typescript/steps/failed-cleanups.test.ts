@@ -458,8 +458,8 @@ async function failShipment(t: TestContext, hook: Hook, wrapsError = false) {
   const call = (name: string) => () => void effects.push(name);
   let isDown = true;
   const handler = async ({ step }: HandlerContext) => {
-    await step.run("coupon", fail).catch(succeed);
     await step.run("charge", call("charge"));
+    await step.run("coupon", fail).catch(succeed);
     await step.cleanup
       .run("ship", () => (isDown ? fail() : call("ship")()))
       .catch((error) => Promise.reject(wrapsError ? new FailTask("not shipped") : error));
@@ -500,20 +500,16 @@ test("force completes a shipment whose failure onFailure has only reported", asy
   assert.deepEqual(effects, ["charge", "alert", "ship", "mail"]);
 });
 
-test("a refund whose failure onFailure has reported needs only a plain retry", async (t) => {
+test("no retry ships what onFailure has refunded after another branch has failed", async (t) => {
   const effects: string[] = [];
-  const refund = () => (effects.includes("alert") ? effects.push("refund") : fail());
+  const ship = () =>
+    effects.length > 0 ? effects.push("ship") : Promise.reject(new Error("down"));
   const handler = ({ step }: HandlerContext) =>
-    Promise.all([step.run("book", fail), step.run("charge", succeed)]).catch(async (error) => {
-      await step.cleanup.run("unbook", succeed);
-      await step.cleanup.run("refund", refund);
-      throw error;
-    });
-  const onFailure = (_: unknown, { step }: HandlerContext) =>
-    step.run("alert", () => effects.push("alert"));
+    Promise.all([step.run("mail", fail), step.cleanup.run("ship", ship)]);
+  const onFailure = () => void effects.push("refund");
   const { advance, client } = await startTask(t, handler, { config: { onFailure } });
-  await advance("1m");
+  await advance("1h");
   await client.queues.retry("job");
-  await advance("1m");
-  assert.deepEqual(effects, ["alert", "refund"]);
+  await advance("1h");
+  assert.deepEqual(effects, ["refund"]);
 });

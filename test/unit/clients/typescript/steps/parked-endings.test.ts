@@ -62,6 +62,11 @@ async function runOrders(workers: readonly WorkerSettings[]): Promise<Record<str
     await finish();
     isDown = false;
     await client.queues.retry("order");
+    // The hook may have replaced a failed refund, so its retry needs a confirmation.
+    for (const { order, handle } of tasks) {
+      if (!order.faults.includes("refund") || (await handle.get()).state !== "failed") continue;
+      await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
+    }
     await finish();
     return histories;
   } finally {
@@ -106,7 +111,8 @@ for (const ending of ["canceled", "failed"]) {
       await advance("5m");
       assert.match((await handle.get()).error ?? "", /"refund" has failed/u);
       isDown = false;
-      await client.tasks.retry(handle.id);
+      const confirmation = ending === "failed" ? { fromStep: "refund", repeat: true } : {};
+      await client.tasks.retry(handle.id, confirmation);
       await advance("5m");
       const last = ending === "canceled" ? ["refund", "alert"] : ["alert", "refund"];
       assert.deepEqual(

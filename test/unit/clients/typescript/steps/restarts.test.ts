@@ -413,7 +413,7 @@ for (const hook of ["succeeded", "failed"]) {
     });
     await advance("1m");
     repair();
-    await client.queues.retry("job");
+    await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
     await advance("1m");
     assert.equal((await handle.get()).error, "ship is down");
     await assert.rejects(client.tasks.retry(handle.id), /with the steps? .*"refund"/u);

@@ -191,7 +191,8 @@ for (const state of ["canceled", "failed"]) {
     const { handle, advance, client } = await startTask(t, saga.handler, { config });
     await advance(state === "canceled" ? "1m" : "2h");
     Object.assign(saga, { added: "early", down: [] });
-    await (state === "canceled" ? handle.cancel() : client.tasks.retry(handle.id));
+    if (state === "canceled") await handle.cancel();
+    else await client.tasks.retry(handle.id, { fromStep: "refund", repeat: true });
     await assert.rejects(handle.result(), /has not reached the completed step "charge"/u);
     saga.added = "";
     await client.tasks.retry(handle.id);
