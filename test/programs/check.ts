@@ -197,7 +197,10 @@ class TaskCheck {
   private childAsSeen(path: string): FinalTask | undefined {
     const { history, retry, restart, children } = this;
     const child = history.tasks.find(({ job }) => job.path === path);
-    if (!retry?.isAccepted || restart || child?.state !== "completed") return child;
+    if (!retry?.isAccepted || restart || !child) return child;
+    const later = history.events.slice(history.events.indexOf(retry));
+    const hasRunAgain = later.some(({ kind, task }) => kind === "start" && task === path);
+    if (child.state !== "completed" && !hasRunAgain) return child;
     const isOwn = (name: string) => path.endsWith(`>${name}`);
     // The failure of a `Promise.all` does not name the child.
     const hasFailed = (event: TaskEvent) =>
@@ -205,7 +208,7 @@ class TaskCheck {
       isFailure(event) &&
       (isOwn(event.name) ||
         event.steps.some((name) => isOwn(name) && retry.provisional.includes(name)));
-    const mayHaveCompensated = ({ state }: FinalTask) => state !== "completed";
+    const mayHaveCompensated = (one: FinalTask) => one !== child && one.state !== "completed";
     const failure = this.events.find(hasFailed) as Saw | undefined;
     if (!failure || !children.some(mayHaveCompensated)) return child;
     return { ...child, state: failure.outcome.endsWith("canceled") ? "canceled" : "failed" };

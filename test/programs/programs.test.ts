@@ -509,3 +509,7 @@ test("an interrupted step runs again if a replay compensates before it has the t
       await assertAgrees(await runTrial({ ...calm, seed: 161345900, shards, faults, programs }));
   }
 });
+
+test("a canceled child may fail in its retry below a parent that stays failed", async () => {
+  await assertAgrees(await runTrial(generateTrial(1002173472)));
+});
