@@ -208,6 +208,15 @@ export class DurableRun {
   private worldOf(own: Process, task: string, { id, queue }: HandlerContext["task"]): World {
     const record = (event: TaskEvent) => own.life.signal.aborted || this.events.push(event);
     const { timers, number: worker } = own;
+    const precedesRetry = this.isOutage;
+    // A parked execution follows the outcomes that it has loaded, and may reach one after a retry has reopened it.
+    const isEcho = (name: string, outcome: string) =>
+      precedesRetry &&
+      !this.isOutage &&
+      this.events.some(
+        (one) =>
+          one.kind === "saw" && one.task === task && one.name === name && one.outcome === outcome,
+      );
     return {
       attempt: (name, input, { attempt, idempotencyKey: key }) => {
         const { isOutage, now: ms } = this;
@@ -224,6 +233,7 @@ export class DurableRun {
         new Promise((resolve) => (ms > 0 ? timers.after(ms, resolve) : timers.soon(resolve))),
       limit: own.limiters[queue] as World["limit"],
       saw: (name, steps, outcome, isPrompt) =>
+        isEcho(name, outcome) ||
         record({ kind: "saw", task, ms: this.now, name, steps, outcome, isPrompt }),
     };
   }

@@ -513,3 +513,7 @@ test("an interrupted step runs again if a replay compensates before it has the t
 test("a canceled child may fail in its retry below a parent that stays failed", async () => {
   await assertAgrees(await runTrial(generateTrial(1002173472)));
 });
+
+test("a parked execution may reach a failure after the retry that has reopened it", async () => {
+  await assertAgrees(await runTrial(generateTrial(1002193780)));
+});
