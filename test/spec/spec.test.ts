@@ -44,6 +44,7 @@ const regressions = [
   [571260813, "a waiting claim yields for longer to a queue that has started a task meanwhile"],
   [153713725, "a cancel does not count a task whose cleanup its workflow's failure has begun"],
   [703757186, "a run with `cancel` leaves a retried task that a waiting run has found completed"],
+  [630202955, "a waiting claim yields for its queue's higher priority first"],
 ] as const;
 
 for (const [seed, name] of regressions) {

@@ -27,10 +27,15 @@ function lastRivalClaim(model: Model, task: Task): number {
  * Returns when such a queue last did. With several shards, the delay of the allocation covers that.
  */
 function lastRivalStart(model: Model, task: Task): number {
+  // The claim waits for the permits of its queue's higher priorities first.
+  const ahead = model.tasks.filter(
+    ({ queue, state, priority }) =>
+      queue === task.queue && state === "ready" && priority > task.priority,
+  );
+  const competes = (own: Task, other: Task) =>
+    other.priority >= own.priority && model.rules.some((rules) => rules.sharePermits?.(own, other));
   const isRival = (other: Task) =>
-    other.queue !== task.queue &&
-    other.priority >= task.priority &&
-    model.rules.some((rules) => rules.sharePermits?.(task, other));
+    other.queue !== task.queue && [task, ...ahead].some((own) => competes(own, other));
   const rivals = model.shards === 1 ? model.tasks.filter(isRival) : [];
   const waiting = new Set(
     rivals.filter(({ state }) => state === "ready").map(({ queue }) => queue),

@@ -5,8 +5,8 @@
 import { Difference, type Feature } from "./model.ts";
 import type { Task } from "./task.ts";
 
-/** How long a waiting claim may leave a permit to another queue and then retry, in ms. */
-const yieldMs = 250 + 20;
+/** How long a waiting claim may leave a permit to another queue, in ms. One retry notices a new rule, and one the end. */
+const yieldMs = 250 + 2 * 20;
 
 const costOf = ({ fields }: Task) => fields.cost ?? 1;
 
