@@ -268,6 +268,7 @@ export type Op =
       /** The worker gave no lease length. */
       readonly usesDefaultLease?: boolean;
       readonly leavesSuspects?: boolean | undefined;
+      readonly skippedKeys?: readonly string[] | undefined;
       readonly freeSlots?: number | undefined;
     }
   | ({ readonly kind: "settle" } & SettleItems)

@@ -446,7 +446,11 @@ export class ModelLimits {
   }
 
   /** Iterates over the tasks of a queue and priority that one claim may take. */
-  walk(queue: ModelQueue, priority: number, left: Left): ModelWalk {
+  walk(queue: ModelQueue, priority: number, left: Left, op: Of<"claim">): ModelWalk {
+    // A skipped key keeps its place in the round robin.
+    const skipped = (op.queues?.[0] === queue.name && op.skippedKeys) || [];
+    const first = () => turns.findIndex(({ key }) => !skipped.includes(key));
+    const shift = () => turns.splice(first(), 1)[0] as Turn;
     const turns = this.turns.get(`${queue.id} ${priority}`) ?? [];
     const readyTasks = this.model.readyTasks(queue, priority);
     const tasks = new Map(
@@ -454,23 +458,23 @@ export class ModelLimits {
     );
     const isOver = { value: false };
     const next = (): ModelTask | null => {
-      while (turns.length > 0 && !isOver.value) {
-        const turn = turns[0] as Turn;
+      while (first() >= 0 && !isOver.value) {
+        const turn = turns[first()] as Turn;
         if (turn.taken >= weightOf(queue, turn.key)) {
           turn.taken = 0;
-          turns.push(turns.shift() as Turn);
+          turns.push(shift());
           continue;
         }
         const [task] = tasks.get(turn.key) as ModelTask[];
         const lacking = task ? this.lacking(task, left) : "key";
         if (task && lacking === null) return task;
         if (lacking === "queue") isOver.value = true;
-        else turns.shift();
+        else shift();
       }
       return null;
     };
     const take = (task: ModelTask) => {
-      const turn = turns[0] as Turn;
+      const turn = turns[first()] as Turn;
       tasks.get(turn.key)?.shift();
       const breakers = [`${queue.id} `, `${queue.id} ${turn.key}`];
       for (const pool of new Set([...this.poolsOf(task), ...breakers])) {
@@ -481,7 +485,7 @@ export class ModelLimits {
       }
       if (++turn.taken < weightOf(queue, turn.key)) return;
       turn.taken = 0;
-      turns.push(turns.shift() as Turn);
+      turns.push(shift());
     };
     return { next, take };
   }

@@ -427,7 +427,10 @@ export class Model {
     const startable = () => wanted.filter((queue) => slotsFor(queue) > 0);
     for (const [priority, queues, all] of this.limits.inRoundRobin(startable, op, left)) {
       if (taken.length === op.count || full) break;
-      let walks = queues.map((queue) => ({ queue, ...this.limits.walk(queue, priority, left) }));
+      let walks = queues.map((queue) => ({
+        queue,
+        ...this.limits.walk(queue, priority, left, op),
+      }));
       while (walks.length > 0 && taken.length < op.count && !full) {
         const most = Math.max(1, Math.floor((op.count - taken.length) / walks.length));
         const going: typeof walks = [];
