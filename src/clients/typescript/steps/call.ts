@@ -132,9 +132,11 @@ export class Call {
     return this.step !== undefined && (!this.hasOutcome || this.isDeliverable);
   }
 
+  /** A cleanup continues in the rest of a rejected `Promise.all`, as it does within an async function. */
   get isAwaited(): boolean {
-    const { promise } = this.spec;
-    return promise === null || StepPromise.isAwaited(promise);
+    const { promise, isCleanup } = this.spec;
+    if (promise === null || StepPromise.isAwaited(promise)) return true;
+    return isCleanup && StepPromise.hasLost(promise) && !StepPromise.hasLostRace(promise);
   }
 
   /**

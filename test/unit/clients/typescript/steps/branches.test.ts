@@ -454,3 +454,35 @@ describe("a handler that returns", () => {
     await assert.rejects(handle.result(), { state: "canceled" });
   });
 });
+
+describe("a cleanup that waits in the rest of a rejected Promise.all", () => {
+  const slow = defineTask({ name: "slow", handler: (_, { step }) => step.sleep("z", "1h") });
+  const waits: Record<string, (step: StepCalls) => Promise<unknown>> = {
+    "a sleep": (step) => step.sleep("wait", "1h"),
+    "a signal": (step) => step.waitFor("wait"),
+    "a child": (step) => step.invoke(slow, {}),
+  };
+  for (const [name, wait] of Object.entries(waits)) {
+    for (const parkedExecutions of [0, 100]) {
+      test(`for ${name} goes on before the hook (${parkedExecutions} parked)`, async (t) => {
+        const effects: string[] = [];
+        const handler = ({ step }: HandlerContext) =>
+          Promise.all([
+            step.run("bad", decline),
+            step.cleanup.sleep("alone", "1m"),
+            wait(step.cleanup).then(() => step.cleanup.run("refund", () => effects.push("refund"))),
+          ]);
+        const { advance, handle } = await startTask(t, handler, {
+          others: [slow],
+          config: { onFailure: () => void effects.push("hook") },
+          worker: { parkedExecutions },
+        });
+        await advance("30m");
+        assert.deepEqual([(await handle.get()).state, effects], ["waiting", []]);
+        await handle.signal("wait");
+        await advance("1h");
+        assert.deepEqual([(await handle.get()).state, effects], ["failed", ["refund", "hook"]]);
+      });
+    }
+  }
+});
