@@ -209,9 +209,9 @@ class TaskCheck {
       (isOwn(event.name) ||
         event.steps.some((name) => isOwn(name) && retry.provisional.includes(name)));
     const mayHaveCompensated = (one: FinalTask) => one !== child && one.state !== "completed";
-    const failure = this.events.find(hasFailed) as Saw | undefined;
-    if (!failure || !children.some(mayHaveCompensated)) return child;
-    return { ...child, state: failure.outcome.endsWith("canceled") ? "canceled" : "failed" };
+    if (!this.events.some(hasFailed) || !children.some(mayHaveCompensated)) return child;
+    const own = history.events.find((one) => one.kind === "retry" && one.task === path);
+    return own ? { ...child, state: (own as Retry).state } : child;
   }
 
   /** Runs the reference, whose calls end in the order in which the durable run first saw them. */

@@ -34,6 +34,8 @@ export interface Attempt extends Common {
 export interface Retry extends Common {
   readonly kind: "retry";
   readonly isAccepted: boolean;
+  /** The task's state before that. */
+  readonly state: FinalTask["state"];
   /** The task's stored steps before that, and those of them whose failures were provisional. */
   readonly steps: readonly string[];
   readonly provisional: readonly string[];

@@ -106,6 +106,7 @@ export class Operator {
       const retries = stored.map(({ steps }, i) => ({
         ...common,
         task: (tree[i] as FinalTask).job.path,
+        state: (tree[i] as FinalTask).state,
         steps: steps.map(({ name }) => name),
         provisional: steps
           .filter((one) => one.provisional || (one.kind === "run" && one.state === "unfinished"))
