@@ -140,7 +140,9 @@ export function toOp(
     const usesDefaultLease = c % 3 === 0;
     const shared = { tenant, queues: pick(queues, b), count, bytesMax, leaseMs, worker };
     const freeSlots = pick([undefined, undefined, count, 1, 0], (a >> 2) + (d >> 3));
-    return { kind: "claim", ...shared, usesDefaultLease, leavesSuspects: d % 3 === 0, freeSlots };
+    const skippedKeys = a % 4 === 1 ? pick([["ann"], ["bob", "cid"]], d) : undefined;
+    const options = { usesDefaultLease, leavesSuspects: d % 3 === 0, freeSlots, skippedKeys };
+    return { kind: "claim", ...shared, ...options };
   }
   if (action < 27) return settleOp(step, model, lastTokens);
   if (action < 28) return { kind: "cancel", tenant, ...nameOf(step, model) };
