@@ -1637,6 +1637,27 @@ class AsyncStepTest(StepCase):
         self.run_with(handler, script)
 
     @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 1.5)
+    def test_the_wait_for_the_server_does_not_count_against_the_time_limit(self):
+        send, effects = _lease.Lease._send_item, []
+
+        async def stall(lease, operation, fields):
+            if operation == "save" and fields["name"] == "charge":
+                await asyncio.sleep(1.5)
+            return await send(lease, operation, fields)
+
+        async def handler(payload, context):
+            await context.step.run("charge", lambda: effects.append("charge"))
+            await context.step.run("ship", lambda: effects.append("ship"))
+            await asyncio.sleep(DEADLINE)
+
+        def script():
+            error = self.failure_of(self.enqueue(time_limit_seconds=1, max_attempts=1))
+            self.assertIn("time limit", error.task.error)
+            self.assertEqual(effects, ["charge", "ship"])
+
+        with mock.patch.object(_lease.Lease, "_send_item", stall):
+            self.run_with(handler, script)
+
     def test_the_wait_for_a_busy_branch_does_not_count_against_the_time_limit(self):
         effects, branches = [], []
 

@@ -92,6 +92,9 @@ class Lease:
         self._over_at = math.inf
         self._lacks_space = False
         self._time_limit_timer: asyncio.TimerHandle | None = None
+        # The limit does not run during the requests of the steps, and then has these seconds left.
+        self._requests = 0
+        self._time_left: float | None = None
         # How the steps have given up the task. The handler's outcome is then ignored.
         self._departure: Settlement | None = None
         self._is_suspended = False
@@ -257,15 +260,32 @@ class Lease:
     async def _on_loop(self, request: Callable[[], Coroutine[Any, Any, Json]]) -> Json:
         if self.loop.is_closed():
             raise QuorumQError("closed", "the worker has stopped")
+        untimed = self._untimed(request)
         if asyncio.get_running_loop() is self.loop:
+            return await untimed
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(untimed, self.loop))
+
+    async def _untimed(self, request: Callable[[], Coroutine[Any, Any, Json]]) -> Json:
+        """An outage of the server is no fault of the handler."""
+        self._requests += 1
+        if self._time_limit_timer is not None:
+            self._limit_time(self._time_limit_timer.when() - self.loop.time())
+        try:
             return await request()
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(request(), self.loop))
+        finally:
+            self._requests -= 1
+            self._limit_time(self._time_left)
 
     def _limit_time(self, seconds: float | None) -> None:
         if self._time_limit_timer is not None:
             self._time_limit_timer.cancel()
-        if seconds is not None and not self._over.is_set():
-            self._time_limit_timer = self.loop.call_later(seconds, self.abort, "timeout")
+        self._time_limit_timer, self._time_left = None, seconds
+        if seconds is not None and not self._requests and not self._over.is_set():
+            self._time_limit_timer = self.loop.call_later(seconds, self._time_out)
+
+    def _time_out(self) -> None:
+        self._limit_time(None)
+        self.abort("timeout")
 
     def _seconds_left(self) -> float:
         """The work is worth retrying for as long as the lease lasts."""

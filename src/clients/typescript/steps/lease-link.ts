@@ -7,6 +7,7 @@ import type { StepOp } from "../../../common/base/task/steps.ts";
 import { QuorumQError } from "../errors.ts";
 import type { Extensions } from "../middleware.ts";
 import { changesTasks } from "../tasks/outgoing.ts";
+import type { TimeLimit } from "../worker/time-limit.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
 import { StepExecution } from "./execution.ts";
@@ -29,7 +30,7 @@ export interface SteppingTask
   readonly claim: Claim;
   readonly task: StepLink["task"] & { readonly queue: string };
   readonly state: "waiting" | "running" | "settling" | "done";
-  readonly timeLimit: { readonly seconds: number; restart(seconds?: number): void } | null;
+  readonly timeLimit: TimeLimit | null;
   /** Whether progress or log lines may not have reached the server. */
   readonly hasUnconfirmedReports: boolean;
   /** Null unless the handler has asked for it. */
@@ -156,7 +157,9 @@ export class LeaseLink implements StepLink, ItemQueue {
   private sendAsIs(op: StepOp, fields: string): Promise<StepResponse> {
     if (this.endReason !== null) return Promise.reject(this.endReason);
     this.isOpened ||= op === "open";
-    return this.enqueue(this, op, this.itemJson(op, fields));
+    const response = this.enqueue(this, op, this.itemJson(op, fields));
+    this.held.timeLimit?.pauseFor(response);
+    return response;
   }
 
   /** Loads the task's steps, whoever holds it. */
@@ -195,8 +198,9 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   async read(name: string): Promise<StoredStep> {
-    const step = await this.batcher.call("getTaskStep", [this.taskId, name]);
-    return decodeStep(this.extensions.codec, this.queue, step as StoredStep);
+    const response = this.batcher.call("getTaskStep", [this.taskId, name]);
+    this.held.timeLimit?.pauseFor(response);
+    return decodeStep(this.extensions.codec, this.queue, (await response) as StoredStep);
   }
 
   leave(departure: Departure): void {

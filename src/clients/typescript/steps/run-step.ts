@@ -91,8 +91,9 @@ class Attempt implements Work {
     this.#link.output().write(`step:${this.#name}`, text);
   }
 
-  /** Resolves when its output is stored. Returns null if there is none to wait for. */
-  endOutput(hasSucceeded: boolean): Promise<void> | null {
+  /** Ends its time limit. Resolves when its output is stored, or returns null if there is none to wait for. */
+  end(hasSucceeded: boolean): Promise<void> | null {
+    this.timer?.cancel();
     const isOpen = this.#output === "open";
     this.#output = "ended";
     return isOpen ? this.#link.output().end(`step:${this.#name}`, hasSucceeded) : null;
@@ -142,10 +143,10 @@ export async function attemptStep(
   try {
     const result = callAsStep(work, attempt.context);
     value = await (seconds === undefined ? result : attempt.limit(result, seconds));
-    const stored = attempt.endOutput(true);
+    const stored = attempt.end(true);
     if (stored !== null) await stored;
   } catch (thrown) {
-    const stored = attempt.endOutput(false);
+    const stored = attempt.end(false);
     if (stored !== null) await stored.catch(() => undefined);
     const { reason, timeout } = attempt;
     if (reason !== null && timeout === null && execution.isInterrupted) return null;
@@ -157,7 +158,6 @@ export async function attemptStep(
     const fields = attempt.fields() + failureFieldsOf(link.taskId, name, error, rules);
     return { op: "fail", fields, error };
   } finally {
-    attempt.timer?.cancel();
     execution.untrack(attempt);
   }
   let json: string | undefined;

@@ -24,7 +24,8 @@ import { LeaseLink } from "../steps/lease-link.ts";
 import type { Departure } from "../steps/link.ts";
 import { OutputWriter } from "./output-writer.ts";
 import type { WorkSpan } from "./spans.ts";
-import { createTaskContext, type TimeLimit } from "./task-context.ts";
+import { createTaskContext } from "./task-context.ts";
+import type { TimeLimit } from "./time-limit.ts";
 import type { Claim } from "./transport.ts";
 import {
   type ProgressReporter,

@@ -18,6 +18,7 @@ import type { ExecutionSource } from "../steps/handler-steps.ts";
 import { hasOutputText, type OutputSink } from "../steps/link.ts";
 import { encodeStored, type ValueCodec } from "../values/codec.ts";
 import { decodeOutput } from "../values/records.ts";
+import type { TimeLimit } from "./time-limit.ts";
 import type { Claim } from "./transport.ts";
 
 /** The lease under which a handler runs now. */
@@ -25,6 +26,7 @@ interface OutputLease {
   readonly claim: Claim;
   readonly task: { readonly queue: string };
   readonly state: string;
+  readonly timeLimit: TimeLimit | null;
 }
 
 interface StoredOutput {
@@ -93,6 +95,7 @@ export class OutputWriter implements OutputSink {
     if (this.written.size === 0) return undefined;
     const sent = this.sending.then(() => this.send());
     this.sending = sent.catch(ignore);
+    this.lease().timeLimit?.pauseFor(this.sending);
     return sent;
   }
 

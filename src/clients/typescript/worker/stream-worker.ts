@@ -47,7 +47,7 @@ import { PrefetchPolicy } from "./prefetch-policy.ts";
 import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
 import { graceMsOf, isTerminatedChild, type StopOptions } from "./shutdown.ts";
 import { WorkSpans } from "./spans.ts";
-import type { TimeLimit } from "./task-context.ts";
+import { TimeLimit } from "./time-limit.ts";
 import type { Claim, DeliveredTasks, WorkerConnection, WorkerTransport } from "./transport.ts";
 import { workerName } from "./worker-name.ts";
 import {
@@ -852,31 +852,17 @@ export class StreamWorker extends Emitter<WorkerEvents> implements ProcessWorker
   private limitTime(held: LeasedTask): TimeLimit | null {
     const seconds = this.limitSecondsOf(held);
     if (seconds === undefined) return null;
-    const { timers } = this.effects;
-    const expire = () => {
-      if (this.isClosed) return;
+    return new TimeLimit(seconds, this.effects, () => {
+      if (this.isClosed || !held.hasSlot) return null;
       const error = timeLimitError(seconds);
       held.timeoutError = error;
-      timer = timers.after(constants.clientAbortGraceMs, () => {
+      const grace = this.effects.timers.after(constants.clientAbortGraceMs, () => {
         this.releaseSlot(held, error, settlementOfTimeout(error, error));
       });
       held.abort(error);
       this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
-    };
-    const start = (length: number) => {
-      const started = timers.after(length * 1000, expire);
-      // A handler that never ends must not keep the process alive after its worker has stopped.
-      started.unref?.();
-      return started;
-    };
-    let timer = start(seconds);
-    const cancel = () => timer.cancel();
-    const restart = (length = seconds) => {
-      if (held.timeoutError !== null || !held.hasSlot) return;
-      cancel();
-      timer = start(length);
-    };
-    return { seconds, cancel, restart };
+      return grace;
+    });
   }
 
   private settle(held: LeasedTask, settlement: TaskSettlement): void {

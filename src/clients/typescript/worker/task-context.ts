@@ -11,15 +11,8 @@ import { type ExecutionSource, HandlerSteps } from "../steps/handler-steps.ts";
 import type { LeaseLink } from "../steps/lease-link.ts";
 import { deferSuspension, type OutputSink } from "../steps/link.ts";
 import { writeOutput } from "./output-writer.ts";
+import type { TimeLimit } from "./time-limit.ts";
 import type { TaskContext } from "./worker-task.ts";
-
-/** The timer of a handler's time limit. */
-export interface TimeLimit {
-  readonly seconds: number;
-  cancel(): void;
-  /** Starts the limit again from now. @param seconds - replaces its length this time */
-  restart(seconds?: number): void;
-}
 
 /** The parts of a task that its context needs. */
 export interface ContextTask extends Pick<TaskContext, "heartbeat" | "setCost">, ExecutionSource {

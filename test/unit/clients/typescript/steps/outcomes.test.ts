@@ -292,6 +292,35 @@ describe("retries", () => {
     assert.deepEqual([await handle.result(), (await handle.get()).attempts], [2, 1]);
   });
 
+  for (const stalled of ["open", "save", "output"]) {
+    test(`a time limit does not count the wait for the server (${stalled})`, async (t) => {
+      const { open, opened } = gate();
+      const handler = async ({ step, abortSignal }: HandlerContext) => {
+        await step.run("charge", ({ output, abortSignal: own }) => {
+          own.addEventListener("abort", () => trail.push("aborted"));
+          output("charged");
+        });
+        trail.push("charged");
+        await once(abortSignal, "abort");
+        trail.push(abortSignal.reason.code);
+      };
+      const trail: string[] = [];
+      const { advance, handle } = await startTask(t, handler, {
+        options: { timeLimitSeconds: 10, maxAttempts: 1 },
+        idleSeconds: 0.05,
+        intercept: ([item], forward) =>
+          item?.op === stalled ? opened.then(() => forward()) : forward(),
+        interceptOutput: (forward) => (stalled === "output" ? opened.then(forward) : forward()),
+      });
+      await advance(60);
+      open();
+      await advance(9);
+      assert.deepEqual(trail, ["charged"]);
+      await advance(4);
+      assert.deepEqual([trail, (await handle.get()).state], [["charged", "timeout"], "completed"]);
+    });
+  }
+
   test("Temporal: a step that succeeds after its time limit is reported", async (t) => {
     const { open, opened } = gate();
     const handler = ({ step }: HandlerContext) => step.run("ship", () => opened);
