@@ -132,11 +132,18 @@ export class Call {
     return this.step !== undefined && (!this.hasOutcome || this.isDeliverable);
   }
 
-  /** A cleanup continues in the rest of a rejected `Promise.all`, as it does within an async function. */
+  /** A cleanup that is left behind continues, unless it is a wait that nothing follows, which may never end. */
   get isAwaited(): boolean {
-    const { promise, isCleanup } = this.spec;
+    const { promise, kind } = this.spec;
     if (promise === null || StepPromise.isAwaited(promise)) return true;
-    return isCleanup && StepPromise.hasLost(promise) && !StepPromise.hasLostRace(promise);
+    return this.isLeftBehind && (kind === "child" || StepPromise.hasLostChain(promise));
+  }
+
+  /** Whether it is a cleanup step in the rest of a rejected `Promise.all`, outside an async function. */
+  get isLeftBehind(): boolean {
+    const { promise, isCleanup } = this.spec;
+    if (!isCleanup || promise === null) return false;
+    return StepPromise.hasLost(promise) && !StepPromise.hasLostRace(promise);
   }
 
   /**

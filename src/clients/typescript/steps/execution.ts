@@ -504,9 +504,11 @@ export class StepExecution implements StepListener {
       if (own.startsWith(prefix)) branches.isDropped = this.branches.delete(own);
   }
 
-  /** Whether one of them is not in the function of a step. */
+  /** Whether one of them is not in the function of a step, and may call another. */
   get hasWorkingBranch(): boolean {
-    return this.hasMoreBranchesThan((call) => call.isBusy);
+    return this.hasMoreBranchesThan(
+      (call) => call.isBusy || (call.isLeftBehind && !call.isAwaited),
+    );
   }
 
   private hasMoreBranchesThan(test: (call: Call) => boolean): boolean {

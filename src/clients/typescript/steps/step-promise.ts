@@ -124,6 +124,11 @@ export class StepPromise extends Promise<unknown> {
     return promise.#subscriptions.some((one) => isSpent(one) || StepPromise.hasLost(one.derived));
   }
 
+  /** Returns whether a promise that its `then` has returned has lost. */
+  static hasLostChain(promise: StepPromise): boolean {
+    return promise.#subscriptions.some((one) => StepPromise.hasLost(one.derived));
+  }
+
   /** Like `hasLost`, but false for the rest of a `Promise.all` that has rejected. */
   static hasLostRace(promise: StepPromise): boolean {
     if (StepPromise.isAwaited(promise)) return false;

@@ -485,4 +485,30 @@ describe("a cleanup that waits in the rest of a rejected Promise.all", () => {
       });
     }
   }
+
+  test("for a child that nothing follows holds the task", async (t) => {
+    const handler = ({ step }: HandlerContext) =>
+      Promise.all([step.run("bad", decline), step.cleanup.invoke(slow, {})]);
+    const { advance, handle } = await startTask(t, handler, { others: [slow] });
+    await advance("30m");
+    assert.equal((await handle.get()).state, "waiting");
+    await advance("1h");
+    assert.equal((await handle.get()).state, "failed");
+  });
+
+  test("for a signal that nothing follows neither holds the task nor takes the signal", async (t) => {
+    const ask = (step: StepCalls, name: string, send: () => unknown) =>
+      Promise.all([step.waitFor(`${name} answer`, { signal: "ack" }), step.run(name, send)]);
+    const handler = ({ step }: HandlerContext) =>
+      step.run("bad", decline).finally(async () => {
+        await ask(step.cleanup, "mail", decline).catch(() => ask(step.cleanup, "sms", realWork));
+        await ask(step.cleanup, "letter", decline);
+      });
+    const { advance, handle } = await startTask(t, handler);
+    await advance("1m");
+    await handle.signal("ack");
+    await advance("1m");
+    const { state, step } = await handle.get();
+    assert.deepEqual([state, step], ["failed", "letter"]);
+  });
 });
