@@ -1636,7 +1636,6 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
-    @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 1.5)
     def test_the_wait_for_the_server_does_not_count_against_the_time_limit(self):
         send, effects = _lease.Lease._send_item, []
 
@@ -1658,6 +1657,31 @@ class AsyncStepTest(StepCase):
         with mock.patch.object(_lease.Lease, "_send_item", stall):
             self.run_with(handler, script)
 
+    def test_the_time_limit_of_a_step_passes_while_the_server_is_silent(self):
+        send, is_aborted = _lease.Lease._send_item, asyncio.Event()
+
+        async def stall(lease, operation, fields):
+            if operation == "load":
+                await is_aborted.wait()
+            return await send(lease, operation, fields)
+
+        async def hang():
+            try:
+                await asyncio.sleep(2 * DEADLINE)
+            finally:
+                is_aborted.set()
+
+        async def handler(payload, context):
+            await context.step.run("hang", hang)
+
+        def script():
+            error = self.failure_of(self.enqueue(time_limit_seconds=1, max_attempts=1))
+            self.assertIn("time limit", error.task.error)
+
+        with mock.patch.object(_lease.Lease, "_send_item", stall):
+            self.run_with(handler, script)
+
+    @mock.patch.object(_step_execution, "_DRAIN_SECONDS", 1.5)
     def test_the_wait_for_a_busy_branch_does_not_count_against_the_time_limit(self):
         effects, branches = [], []
 

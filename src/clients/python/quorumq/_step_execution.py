@@ -133,6 +133,11 @@ class StepAttempt:
         self.started_at = time.monotonic()
         self.ends_at = self.started_at + (time_limit or math.inf)
         self.is_running = True
+        self.timer: asyncio.TimerHandle | None = None
+        if time_limit:
+            # The execution may be waiting for the server at that time.
+            loop = asyncio.get_running_loop()
+            self.timer = loop.call_later(time_limit, self.signal.abort, "timeout")
 
     def item(self, error: BaseException | None, result: Any = None) -> Item:
         """Returns the item that stores its outcome."""
@@ -296,6 +301,8 @@ class StepExecution:
         if not attempt.is_running:
             return
         attempt.is_running = False
+        if attempt.timer is not None:
+            attempt.timer.cancel()
         del self._attempts[attempt.call]
         if attempt.signal.reason == "canceled" and (item is None or item.operation == "fail"):
             self._warn(f"the step {attempt.call.name!r} was aborted, and may still take effect")
@@ -1450,11 +1457,8 @@ class StepExecution:
 
     def _watch_attempts(self) -> None:
         for call, attempt in list(self._attempts.items()):
-            left = attempt.ends_at - time.monotonic()
-            if left <= 0:
-                attempt.signal.abort("timeout")
-            if left > -_OVERRUN_SECONDS:
-                self._wake_in(left if left > 0 else left + _OVERRUN_SECONDS)
+            if (left := attempt.ends_at + _OVERRUN_SECONDS - time.monotonic()) > 0:
+                self._wake_in(left)
                 continue
             # The function cannot be ended, so another execution must continue the task.
             self.end_attempt(attempt, attempt.item(attempt.timeout_error()))

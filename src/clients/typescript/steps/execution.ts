@@ -1609,7 +1609,8 @@ export class StepExecution implements StepListener {
     if (link.timeLimitSeconds === undefined || this.parked !== null || this.phase === "closed")
       return;
     const endsMs = Math.max(...this.work.map((work) => work.endsMs));
-    const leftMs = endsMs - link.effects.clock.monotonicMs() + constants.clientAbortGraceMs;
+    const leftMs =
+      Math.max(endsMs - link.effects.clock.monotonicMs(), 0) + constants.clientAbortGraceMs;
     link.restartTimeLimit(
       this.work.length === 0 ? link.timeLimitSeconds + waitMs / 1000 : leftMs / 1000,
     );

@@ -221,6 +221,7 @@ export class LeaseLink implements StepLink, ItemQueue {
     // Output and reports travel separately, and would be rejected after the request.
     const flushed = held.outputWriter?.flush();
     const reported = held.hasUnconfirmedReports ? held.heartbeat(undefined) : undefined;
+    if (reported) held.timeLimit?.pauseFor(reported);
     if (flushed || reported) void Promise.allSettled([flushed, reported]).then(leave);
     else leave();
     if (departure.kind !== "suspend") return;
