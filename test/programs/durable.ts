@@ -10,7 +10,7 @@ import { realClock, realTimers } from "../../src/clients/typescript/system.ts";
 import type { Timers } from "../../src/common/base/effects.ts";
 import { Stream } from "../sim/random.ts";
 import { type Fault, shortAttemptMs, type Trial } from "./generator.ts";
-import { Difference, type History, type Saw, type TaskEvent } from "./history.ts";
+import { canceled, Difference, type History, type Saw, type TaskEvent } from "./history.ts";
 import { Interpreter, type Steps, type World } from "./interpreter.ts";
 import { VirtualNode } from "./node.ts";
 import { Operator } from "./operator.ts";
@@ -210,13 +210,17 @@ export class DurableRun {
     const { timers, number: worker } = own;
     const precedesRetry = this.isOutage;
     // A parked execution follows the outcomes that it has loaded, and may reach one after a retry has reopened it.
+    // So may a handler that was canceled before its first step reach that step's refusal.
     const isEcho = (name: string, outcome: string) =>
       precedesRetry &&
       !this.isOutage &&
-      this.events.some(
-        (one) =>
-          one.kind === "saw" && one.task === task && one.name === name && one.outcome === outcome,
-      );
+      this.events.some((one) => {
+        if (one.task !== task) return false;
+        if (one.kind === "saw") return one.name === name && one.outcome === outcome;
+        const wasUnstarted =
+          one.kind === "retry" && one.state === "canceled" && one.steps.length === 0;
+        return wasUnstarted && outcome === canceled;
+      });
     return {
       attempt: (name, input, { attempt, idempotencyKey: key }) => {
         const { isOutage, now: ms } = this;

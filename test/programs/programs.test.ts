@@ -517,3 +517,7 @@ test("a canceled child may fail in its retry below a parent that stays failed", 
 test("a parked execution may reach a failure after the retry that has reopened it", async () => {
   await assertAgrees(await runTrial(generateTrial(1002193780)));
 });
+
+test("a handler that was canceled before its first step may reach it after the retry", async () => {
+  await assertAgrees(await runTrial(generateTrial(232251670)));
+});
